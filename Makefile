@@ -40,7 +40,7 @@ test-all: export ASPEN_SHARE = 1/1
 test-all: test
 
 # The build from which a cluster is upgraded: a commit or a tag.
-EARLIER ?= 9a6fb69
+EARLIER ?= 2629e10
 
 ## test-upgrade: nodes of an earlier build (EARLIER=...) go over to this one and back, while clients work
 test-upgrade: guest-toolchain

@@ -135,6 +135,7 @@ fn one(
         time: Timestamp::new(0),
         seed: 0,
         caller: Caller::LOCAL,
+        principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
     };
     // Compiles.

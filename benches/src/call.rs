@@ -144,6 +144,7 @@ fn call(
         time: Timestamp::new(0),
         seed: 0,
         caller: Caller::LOCAL,
+        principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
     };
     let result = functions.call(view, &input)?;

@@ -25,6 +25,16 @@ pub fn caller() -> [u8; 32] {
     imports::caller().try_into().expect("the host gives 32 bytes")
 }
 
+/// Returns the name that the access list gives the caller; `None` if no access list has the caller.
+pub fn principal() -> Option<String> {
+    imports::principal()
+}
+
+/// Returns the roles of the caller's principal, in order.
+pub fn roles() -> Vec<String> {
+    imports::roles()
+}
+
 /// Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes of each.
 /// They are not replicated and not part of the result.
 pub fn log(line: impl AsRef<str>) {

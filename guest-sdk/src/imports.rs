@@ -5,7 +5,8 @@
 
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use crate::testing::host::{
-    caller, delete, draw, exists, get, get_many, log, put, revision, scan, seed, time_ms,
+    caller, delete, draw, exists, get, get_many, log, principal, put, revision, roles, scan, seed,
+    time_ms,
 };
 
 #[cfg(target_arch = "wasm32")]
@@ -20,7 +21,9 @@ mod wasm {
 
     wit_bindgen::generate!({ world: "imports", path: "../wit" });
 
-    pub(crate) use self::aspen::function::context::{caller, log, revision, seed, time_ms};
+    pub(crate) use self::aspen::function::context::{
+        caller, log, principal, revision, roles, seed, time_ms,
+    };
     pub(crate) use self::aspen::function::store::{delete, exists, put};
 
     /// Returns the number of draws before this one. An instance lives for one call.

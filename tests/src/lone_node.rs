@@ -107,7 +107,7 @@ impl Store {
     pub async fn ask(&self, request: &Request) -> Response {
         let from = friend();
         let handler = NodeHandler(self.node.clone());
-        from_node(&handler.handle(from, Purpose::Client, to_node(request)).await)
+        from_node(&handler.handle(from.into(), Purpose::Client, to_node(request)).await)
     }
 
     /// Proposes a command on the shard of that client's session.

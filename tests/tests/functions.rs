@@ -185,6 +185,7 @@ fn functions_same_call_costs_the_same_every_time() {
         time: Timestamp::new(0),
         seed: 0,
         caller: Caller::LOCAL,
+        principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
     };
     let (functions, model) = (&shard.functions, &shard.model);

@@ -264,6 +264,7 @@ fn conditions(defect: Defect) -> &'static str {
         Defect::UncheckedCursor => "--workload consumers",
         Defect::OwnTimes => "--workload branches",
         Defect::OldPermissions => "--scenario removal",
+        Defect::UnreservedQuota => "--workload quotas --shards 3",
         _ => "",
     }
 }

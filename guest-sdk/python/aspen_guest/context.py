@@ -36,6 +36,16 @@ def caller() -> bytes:
     return _host.caller()
 
 
+def principal() -> str | None:
+    """Returns the name that the access list gives the caller; None if no access list has the caller."""
+    return _host.principal()
+
+
+def roles() -> list[str]:
+    """Returns the roles of the caller's principal, in order."""
+    return _host.roles()
+
+
 def log(line: str) -> None:
     """Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes of each."""
     _host.log(line)

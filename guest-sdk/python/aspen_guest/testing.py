@@ -48,6 +48,8 @@ class Harness:
         self.time_ms = 0
         self.seed = 0
         self.caller = bytes(32)
+        self.principal: str | None = None
+        self.roles: list[str] = []
         self.log: list[str] = []
         """The lines that the last call logged."""
         self._is_across = across
@@ -219,4 +221,6 @@ _context.revision = lambda: _shard().revision + 1
 _context.time_ms = lambda: _shard().time_ms
 _context.seed = lambda: _shard().seed
 _context.caller = lambda: _shard().caller
+_context.principal = lambda: _shard().principal
+_context.roles = lambda: sorted(_shard().roles)
 _context.log = _log

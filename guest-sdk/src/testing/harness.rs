@@ -137,6 +137,14 @@ impl Harness {
         self
     }
 
+    /// Sets the results of `context::principal` and `context::roles` from now on.
+    pub fn set_principal(&mut self, name: &str, roles: &[&str]) -> &mut Self {
+        self.world.principal = Some(name.into());
+        self.world.roles = roles.iter().map(ToString::to_string).collect();
+        self.world.roles.sort();
+        self
+    }
+
     /// Returns the lines that the last call logged.
     pub fn log_lines(&self) -> &[String] {
         &self.world.log
@@ -212,10 +220,12 @@ mod tests {
     #[test]
     fn context_is_what_the_test_says() {
         let mut shard = Harness::new().across().with("key", "");
-        shard.set_time(5).set_seed(6).set_caller([7; 32]);
+        shard.set_time(5).set_seed(6).set_caller([7; 32]).set_principal("ada", &["till", "clerk"]);
         shard.run(|| {
             assert_eq!((context::revision(), context::time_ms(), context::seed()), (2, 5, 6));
             assert_eq!(context::caller(), [7; 32]);
+            assert_eq!(context::principal().as_deref(), Some("ada"));
+            assert_eq!(context::roles(), ["clerk", "till"]);
             context::log("é".repeat(200));
         });
         assert_eq!(shard.log_lines(), ["é".repeat(128)]);

@@ -117,6 +117,14 @@ pub(crate) fn caller() -> Vec<u8> {
     with(|world| world.caller.to_vec())
 }
 
+pub(crate) fn principal() -> Option<String> {
+    with(|world| world.principal.clone())
+}
+
+pub(crate) fn roles() -> Vec<String> {
+    with(|world| world.roles.clone())
+}
+
 pub(crate) fn log(line: &str) {
     with(|world| {
         if world.log.len() < LOG_LINES_MAX {

@@ -30,6 +30,8 @@ pub(super) struct World {
     /// Draws of chance by the running call.
     pub draws: u64,
     pub caller: [u8; 32],
+    pub principal: Option<String>,
+    pub roles: Vec<String>,
     pub log: Vec<String>,
 }
 

@@ -1,7 +1,7 @@
 // The facts that the log entry gives a call: revision, time, chance, caller.
 //
 // Every replica sees the same. In a native test the values come from `Harness`.
-import * as host from 'aspen:function/context@0.1.0';
+import * as host from 'aspen:function/context@0.1.1';
 
 /** Returns the revision that this call's writes will have. */
 export function revision(): bigint {
@@ -37,6 +37,16 @@ export function random(): () => number {
 /** Returns the caller: an ed25519 public key of 32 bytes; all zero inside the node's own process. */
 export function caller(): Uint8Array {
   return host.caller();
+}
+
+/** Returns the name that the access list gives the caller; undefined if no access list has the caller. */
+export function principal(): string | undefined {
+  return host.principal();
+}
+
+/** Returns the roles of the caller's principal, in order. */
+export function roles(): string[] {
+  return host.roles();
 }
 
 /** Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes of each. */

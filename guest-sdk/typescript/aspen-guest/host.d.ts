@@ -1,6 +1,6 @@
 // The imports of a function, as componentize-js gives them: see wit/deps/aspen-function/aspen.wit.
 
-declare module 'aspen:function/store@0.1.0' {
+declare module 'aspen:function/store@0.1.1' {
   /** A value and its history. */
   export interface Versioned {
     value: Uint8Array;
@@ -32,10 +32,12 @@ declare module 'aspen:function/store@0.1.0' {
   export { remove as delete };
 }
 
-declare module 'aspen:function/context@0.1.0' {
+declare module 'aspen:function/context@0.1.1' {
   export function revision(): bigint;
   export function timeMs(): bigint;
   export function seed(): bigint;
   export function caller(): Uint8Array;
+  export function principal(): string | undefined;
+  export function roles(): string[];
   export function log(line: string): void;
 }

@@ -5,7 +5,7 @@
 // may live on other shards. Leaves out fuel and memory: for those run the component on a node.
 //
 // `test.mjs` puts the functions at the end of this file in the place of a node's.
-import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.0';
+import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.1';
 
 const KEY_BYTES_MAX = 1024;
 const VALUE_BYTES_MAX = 1 << 20;
@@ -31,6 +31,8 @@ export class Harness {
   timeMs = 0n;
   seed = 0n;
   caller = new Uint8Array(32);
+  principal: string | undefined;
+  roles: string[] = [];
   /** The lines that the last call logged. */
   log: string[] = [];
   readonly #isAcross: boolean;
@@ -229,6 +231,8 @@ export const revision = (): bigint => shard().revision + 1n;
 export const timeMs = (): bigint => shard().timeMs;
 export const seed = (): bigint => shard().seed;
 export const caller = (): Uint8Array => shard().caller;
+export const principal = (): string | undefined => shard().principal;
+export const roles = (): string[] => [...shard().roles].sort();
 
 export function log(line: string): void {
   const lines = shard().log;

@@ -9,6 +9,7 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
 use crate::commands::access::Access;
+use crate::commands::audit::Audit;
 use crate::commands::backup::{Backup, BackupCommand, Restore};
 use crate::commands::build::{Build, New};
 use crate::commands::calls::{Call, Query};
@@ -28,19 +29,21 @@ use crate::commands::leases::Lease;
 use crate::commands::logs::{Logs, Stats};
 use crate::commands::metrics::Metrics;
 use crate::commands::node::Node;
+use crate::commands::quota::Quota;
 use crate::commands::rehearse::DryRun;
 use crate::commands::replay::Replay;
 use crate::commands::route::Route;
 use crate::commands::schedules::{Schedule, Schedules, Unschedule};
+use crate::commands::sign::Sign;
 use crate::commands::status::Status;
 use crate::commands::top::Top;
 use crate::commands::txn::Txn;
 use crate::commands::values::timeout;
 use crate::commands::verify::Verify;
 use crate::commands::{
-    access, backup, build, calls, changes, checkup, client_gen, cluster, compile_check, components,
-    dev, doctor, import, keys, leases, logs, metrics, node, rehearse, replay, route, schedules,
-    status, top, txn, verify,
+    access, audit, backup, build, calls, changes, checkup, client_gen, cluster, compile_check,
+    components, dev, doctor, import, keys, leases, logs, metrics, node, quota, rehearse, replay,
+    route, schedules, sign, status, top, txn, verify,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -143,6 +146,8 @@ pub enum Command {
     New(New),
     /// Build a function, or a core module, into a component.
     Build(Build),
+    /// Sign a component for a name that demands signatures; needs no cluster.
+    Sign(Sign),
     /// Upload a component and let a name point to it.
     Upload(Upload),
     /// List the components by name.
@@ -184,6 +189,10 @@ pub enum Command {
     Cluster(Cluster),
     /// Who may do what: roles, the keys of clients that have them, and their tickets.
     Access(Access),
+    /// Bound the keys and bytes that are stored under a prefix, or show their use.
+    Quota(Quota),
+    /// Print who changed the cluster and who was refused: when, from where, what.
+    Audit(Audit),
     /// Print the completions for a shell: `source <(aspen completions bash)`.
     Completions {
         /// The shell.
@@ -237,6 +246,7 @@ impl Cli {
             Command::Node(options) => node::run(options, self.timeout).await,
             Command::New(options) => build::new(options),
             Command::Build(options) => build::run(options),
+            Command::Sign(options) => sign::run(options),
             Command::Replay(options) => replay::run(options),
             Command::Doctor(Doctor { data: Some(data), json, .. }) => {
                 doctor::run(data, *json).await
@@ -252,11 +262,7 @@ impl Cli {
                 backup::from_node(options).await
             }
             Command::Restore(options) => backup::restore(options).await,
-            Command::Access(Access { command: Some(command), .. })
-                if let Some(done) = command.run_alone() =>
-            {
-                done
-            }
+            Command::Access(options) if let Some(done) = options.run_alone() => done,
             command => {
                 let client = connect(&self.connect, self.timeout).await?;
                 // A watch ends well when its time is up, and what is looked at has no end.
@@ -264,6 +270,7 @@ impl Cli {
                     command,
                     Command::Watch(_)
                         | Command::Top(_)
+                        | Command::Audit(Audit { follow: true, .. })
                         | Command::Status(Status { watch: Some(_), .. })
                 );
                 let limit = self.timeout.filter(|_| !goes_on);
@@ -315,7 +322,10 @@ impl Command {
             Command::ClientGen(options) => client_gen::run_uploaded(client, options).await,
             Command::Cluster(command) => cluster::run(client, command).await,
             Command::Access(options) => access::run(client, options).await,
+            Command::Quota(options) => quota::run(client, options).await,
+            Command::Audit(options) => audit::run(client, options).await,
             Command::Dev(_)
+            | Command::Sign(_)
             | Command::Node(_)
             | Command::New(_)
             | Command::Build(_)

@@ -18,6 +18,9 @@ mod serving;
 mod upload_bar;
 
 pub mod access;
+pub mod audit;
+pub mod quota;
+pub mod sign;
 pub mod backup;
 pub mod build;
 pub mod calls;

@@ -3,6 +3,7 @@
 mod access;
 mod placement;
 mod profile;
+mod quotas;
 mod retention;
 mod verify;
 
@@ -15,6 +16,7 @@ use crate::client::Client;
 use crate::error::*;
 
 pub use profile::Profiles;
+pub use quotas::QuotaUsage;
 pub use verify::{ReplicaVerification, ShardVerification, VerificationError, VerifyProgress};
 
 impl Client {

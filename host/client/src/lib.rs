@@ -29,7 +29,7 @@
 //! - `leases`: keys that are removed together
 //! - `consumer`: programs that act on every change once
 //! - `functions`: components, calls, schedules, and notes of calls
-//! - `cluster`: nodes, placement, profiles, verification
+//! - `cluster`: nodes, placement, access, quotas, profiles, verification
 //! - `store`: the operations that every store of Aspen has
 //! - `typed`: calls with the types of a component
 
@@ -68,7 +68,9 @@ mod store;
 
 pub mod typed;
 
-pub use aspen_core::access::{AccessChange, AccessList, Permission, Principal};
+pub use aspen_core::access::{
+    AccessChange, AccessList, AuditEvent, AuditKind, Permission, Principal, Signature,
+};
 pub use aspen_core::change::{Cause, Change, ChangeSet, Image};
 pub use aspen_core::digest::Digest;
 pub use aspen_core::function::{
@@ -78,13 +80,15 @@ pub use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, ProfileId,
     Revision, ShardId, Timestamp, Version,
 };
-pub use aspen_core::key::{Key, KeyRange, Value};
+pub use aspen_core::key::{Key, KeyRange, Pattern, Value};
 pub use aspen_core::protocol::{
     At, ComponentInfo, Consistency, DiskUse, DryRun, Item, LeaseInfo, NodeStatus, ScanToken,
     TokenError, WatchToken,
 };
 pub use aspen_core::refusal::Refusal;
-pub use aspen_core::state::{ChangeLogStatus, FirstRun, LastRun, Retention, Schedule, StateHash};
+pub use aspen_core::state::{
+    Amount, ChangeLogStatus, FirstRun, LastRun, QuotaLimit, Retention, Schedule, StateHash,
+};
 pub use aspen_core::transaction::{
     Actual, BuildError, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult,
     Read, Relation, Transact, TransactionBuilder, WriteCommand, WriteOp,
@@ -94,7 +98,7 @@ pub use aspen_core::view::{Alias, AliasTarget, Canary, Record};
 pub use aspen_net::{PeerAddr, PeerId, Secret, Ticket, TicketError};
 pub use client::{Client, Options};
 pub use cluster::{
-    Profiles, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,
+    Profiles, QuotaUsage, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,
 };
 pub use consumer::{Consumer, ConsumerOptions};
 pub use error::{

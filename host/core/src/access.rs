@@ -8,10 +8,14 @@
 //! Promises that a key which the list does not name has no permission, and that nobody changes their own. Leaves out
 //! which permission a request needs (`authorize.rs`), and where it is checked (`aspen-node`).
 
+mod audit;
 mod grant;
 mod list;
 mod permission;
+mod signature;
 
+pub use audit::{AuditEvent, AuditKind};
 pub use grant::Grant;
 pub use list::{ACCESS_KEY, AccessChange, AccessError, AccessEvent, AccessList, Principal};
 pub use permission::{Permission, PermissionError};
+pub use signature::Signature;

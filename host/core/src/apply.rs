@@ -16,6 +16,7 @@ mod effect;
 mod writer;
 mod reads;
 mod guard;
+mod quotas;
 mod reach;
 mod evaluate;
 mod call;
@@ -134,7 +135,11 @@ fn run<S: State>(
         Command::Upload(upload) => {
             Ok(components::upload(state, functions, context, upload)?.into())
         }
-        Command::Tick => schedules::tick(state, functions, context),
+        Command::Tick => {
+            quotas::count(state)?;
+            schedules::tick(state, functions, context)
+        }
+        Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
         // What they do is done already, or done by their replica.
         Command::Verify | Command::Resume { .. } => Ok(Outcome::Ticked.into()),
         Command::Prepare(prepare) => prepare::prepare(state, context, prepare),

@@ -9,7 +9,7 @@ use crate::change::Cause;
 use crate::function::{Call, CallNote};
 use crate::ids::{Caller, ComponentRef, LeaseId};
 use crate::key::{KeyRange, Pattern};
-use crate::placement::PlacementChange;
+use crate::placement::{PlacementChange, key_of};
 use crate::protocol::{Command, QueryReply, Request, Response};
 use crate::state::NewSchedule;
 use crate::transaction::{Expiry, Operation, Read, Transact};
@@ -22,7 +22,9 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
     match request {
         // Every client needs the addresses and its own session. Of the others `shown` leaves what is the client's.
         Request::Cluster | Request::Access | Request::Note { .. } | Request::Lease { .. } => Ok(()),
-        Request::Components => Ok(()),
+        Request::Components | Request::Quotas { .. } => Ok(()),
+        Request::AddSignature { name, .. } => grant.deploy(name),
+        Request::Audit { .. } => grant.must(Permission::Admin),
         // Whoever knows the id has opened the view: ids are random.
         Request::CloseView { .. } => Ok(()),
         Request::Status
@@ -35,7 +37,10 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         }
         Request::Leases { .. } | Request::Component { .. } => grant.must(Permission::Backup),
         Request::Schedules { .. } => either(grant.deploy_any(), grant.must(Permission::Backup)),
-        Request::Place(PlacementChange::AddNode { .. }) => grant.must(Permission::Join),
+        Request::Place(PlacementChange::AddNode { address }) => {
+            let key = key_of(address).map(|key| Pattern::of_name(&key.to_ascii_lowercase()));
+            grant.must(Permission::Join(key.unwrap_or_else(Pattern::all)))
+        }
         Request::Place(_) | Request::SwitchProfile { .. } | Request::ChangeAccess(_) => {
             grant.must(Permission::Admin)
         }
@@ -87,7 +92,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
             call(grant, it)
         }
         Command::Unschedule { name } => grant.deploy(name),
-        Command::Retain(_) => grant.must(Permission::Admin),
+        Command::Retain(_) | Command::SetQuota { .. } => grant.must(Permission::Admin),
         // No client may ask for these: see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.must(Permission::Admin)
@@ -165,6 +170,13 @@ pub fn shown(grant: &Grant, caller: Caller, mut response: Response) -> Response 
         }
         Response::Schedules(all) if grant.must(Permission::Backup).is_err() => {
             all.retain(|(name, _)| grant.deploy(name).is_ok());
+        }
+        Response::Quotas(all) if !grant.allows(&Permission::Observe) => {
+            all.retain(|quota| {
+                [Permission::Read, Permission::Write]
+                    .iter()
+                    .any(|may| grant.allows(&may(quota.prefix.clone())))
+            });
         }
         Response::Notes(notes) => notes.retain(|note| is_shown(grant, caller, note)),
         Response::Lease(Some(lease)) => lease.keys.retain(|key| grant.read(key).is_ok()),

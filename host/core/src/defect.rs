@@ -57,10 +57,12 @@ pub enum Defect {
     OwnTimes,
     /// A node that hears of nothing serves clients by its old access list for ever.
     OldPermissions,
+    /// A quota does not count the writes that transactions across shards have prepared.
+    UnreservedQuota,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 24] = [
+    pub const ALL: [Defect; 25] = [
         Defect::AckBeforeSync,
         Defect::ApplyBeforeCommit,
         Defect::SkipReadValidation,
@@ -85,6 +87,7 @@ impl Defect {
         Defect::UncheckedCursor,
         Defect::OwnTimes,
         Defect::OldPermissions,
+        Defect::UnreservedQuota,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -114,6 +117,7 @@ impl Defect {
             Defect::UncheckedCursor => "unchecked-cursor",
             Defect::OwnTimes => "own-times",
             Defect::OldPermissions => "old-permissions",
+            Defect::UnreservedQuota => "unreserved-quota",
         }
     }
 }

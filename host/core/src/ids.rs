@@ -11,8 +11,8 @@ mod name;
 mod component;
 mod request;
 
-pub use caller::Caller;
-pub use component::{ComponentHash, ComponentRef, HashError};
+pub use caller::{Caller, CallerPrincipal};
+pub use component::{ComponentHash, ComponentId, ComponentRef, HashError};
 pub(crate) use hex::hex;
 pub use lease::{LeaseId, LeaseIdError};
 pub use name::{Name, NameError};

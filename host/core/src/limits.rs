@@ -238,6 +238,21 @@ pub const ACCESS_EVENTS_MAX: usize = 100;
 /// Bytes of the text of each.
 pub const ACCESS_EVENT_BYTES_MAX: usize = 512;
 
+/// Events of each kind that the audit log keeps: at most 7 MB on every node. The oldest go first.
+pub const AUDIT_EVENTS_MAX: u64 = 10_000;
+
+/// Signatures kept for a name: twice the components of its history. The oldest go first.
+pub const SIGNATURES_MAX: usize = 64;
+
+/// Quotas of a shard: with the longest prefixes their list is 5 MiB, and fits one answer. One more is refused.
+pub const QUOTAS_MAX: usize = 1024;
+
+/// Keys that one entry counts for a new quota: some milliseconds of apply. Later entries count the rest.
+pub const QUOTA_COUNT_KEYS_MAX: u64 = 4096;
+
+/// Bytes after which that entry stops as well.
+pub const QUOTA_COUNT_BYTES_MAX: u64 = 4 << 20;
+
 /// Numbers of replicas that a shard can have. An even number would need one more answer and bear no
 /// more failures.
 pub const REPLICATION_FACTORS: [u8; 3] = [1, 3, 5];

@@ -8,7 +8,7 @@ mod address;
 mod map;
 mod change;
 
-pub use address::is_host_name;
+pub use address::{is_host_name, key_of};
 pub use change::{PlacementChange, PlacementError};
 pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas};
 pub use router::{ShardCountError, ShardRouter, tag, tag_hash};

@@ -8,12 +8,12 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{LeaseId, Revision, ShardId, TxnId};
-use crate::key::Key;
+use crate::key::{Key, Pattern};
 use crate::limits::{
     COMPONENTS_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX,
-    LEASE_TTL_MS_MAX, LEASES_MAX, NAMES_MAX, PREPARED_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX,
-    RESULTS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
-    TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    LEASE_TTL_MS_MAX, LEASES_MAX, NAMES_MAX, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX,
+    READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX, TXN_BYTES_MAX,
+    TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 
 /// The reasons for which a command is not tried.
@@ -119,6 +119,24 @@ pub enum Refusal {
     TooManyReadsInTurn { limit: u64 },
     /// The lease is of another shard than the command.
     LeaseElsewhere { lease: LeaseId },
+    /// The writes would store more under a prefix than its quota allows.
+    OverQuota {
+        prefix: Box<Pattern>,
+        unit: QuotaUnit,
+        /// The limit of all shards together.
+        limit: u64,
+        /// The part of the limit that this shard has.
+        share: u64,
+    },
+    /// The shard has as many quotas as it can.
+    TooManyQuotas,
+}
+
+/// The unit of a quota's limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuotaUnit {
+    Keys,
+    Bytes,
 }
 
 impl Refusal {
@@ -191,6 +209,8 @@ impl fmt::Display for Refusal {
             Self::Locked { by } => write!(f, "transaction {by} is under way there"),
             Self::AttemptOver => write!(f, "the attempt was given up"),
             Self::ComponentChanged => write!(f, "another version became active meanwhile"),
+            Self::OverQuota { prefix, unit, limit, share } => over(f, prefix, *unit, limit, share),
+            Self::TooManyQuotas => full(f, QUOTAS_MAX, "quotas, no more fit"),
             Self::TooManyPrepared
             | Self::TooManyShards { .. }
             | Self::TooManyReadsInTurn { .. }
@@ -229,6 +249,21 @@ impl Refusal {
             _ => Ok(()),
         }
     }
+}
+
+fn over(
+    f: &mut fmt::Formatter<'_>,
+    prefix: &Pattern,
+    unit: QuotaUnit,
+    limit: &u64,
+    share: &u64,
+) -> fmt::Result {
+    let unit = if unit == QuotaUnit::Keys { "keys" } else { "bytes" };
+    write!(f, "over quota: {prefix} may hold {limit} {unit}")?;
+    if share != limit {
+        write!(f, ", {share} of them on this shard")?;
+    }
+    write!(f, ": delete keys, or ask an administrator")
 }
 
 fn long(f: &mut fmt::Formatter<'_>, reads: &u64, writes: &u64) -> fmt::Result {

@@ -47,4 +47,4 @@ pub use quic::CloseCode;
 pub use quic::{IrohConfig, IrohTransport};
 pub use secret::Secret;
 pub use ticket::{Ticket, TicketError};
-pub use transport::{BoxFuture, Handler, Purpose, Transport};
+pub use transport::{BoxFuture, Handler, Origin, Purpose, Transport};

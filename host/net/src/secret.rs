@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use ed25519_dalek::SigningKey;
+use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 
 use crate::peer::PeerId;
 
@@ -33,6 +33,19 @@ impl Secret {
     pub fn public(&self) -> PeerId {
         PeerId::from_bytes(SigningKey::from_bytes(&self.0).verifying_key().to_bytes())
     }
+
+    /// Signs a message (RFC 8032). The message must begin with words that name its purpose.
+    pub fn sign(&self, message: &[u8]) -> [u8; 64] {
+        SigningKey::from_bytes(&self.0).sign(message).to_bytes()
+    }
+}
+
+impl PeerId {
+    /// Returns true if the holder of this key made the signature of the message. Weak keys sign nothing.
+    pub fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+        let key = VerifyingKey::from_bytes(self.as_bytes());
+        key.and_then(|key| key.verify_strict(message, &Signature::from_slice(signature)?)).is_ok()
+    }
 }
 
 impl fmt::Debug for Secret {
@@ -52,6 +65,11 @@ mod tests {
         let public = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
         let secret = Secret::from_bytes(*secret.parse::<PeerId>().unwrap().as_bytes());
         assert_eq!(secret.public().to_string(), public);
+        let signature = secret.sign(b"");
+        assert_eq!(signature[..4], [0xe5, 0x56, 0x43, 0x00]);
+        assert!(secret.public().has_signed(b"", &signature));
+        assert!(!secret.public().has_signed(b"other", &signature));
+        assert!(!secret.public().has_signed(b"", &signature[1..]));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! waits longer than the deadline. [`NetError::is_ambiguous`](crate::NetError::is_ambiguous) is false
 //! only when certain.
 
-use std::{pin::Pin, time::Duration};
+use std::{net::IpAddr, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 
@@ -45,11 +45,26 @@ pub trait Transport: Send + Sync + 'static {
     }
 }
 
+/// The other end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The key that the peer has proved.
+    pub id: PeerId,
+    /// The address from which the connection began; `None` without a socket.
+    pub ip: Option<IpAddr>,
+}
+
+impl From<PeerId> for Origin {
+    fn from(id: PeerId) -> Origin {
+        Origin { id, ip: None }
+    }
+}
+
 /// Answers requests of peers.
 pub trait Handler: Send + Sync + 'static {
-    /// Decides if `from` may ask for this purpose; called once per connection, before any
-    /// request. The text gives the reason and is shown to the refused peer.
-    fn admit(&self, from: PeerId, purpose: Purpose) -> Result<(), String>;
+    /// Decides if `from` may ask for this purpose; called right after the handshake.
+    /// A connection for snapshots must be admitted for Raft first. The text gives the reason and is shown to the refused peer.
+    fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String>;
 
     /// Waits until an admitted peer must go: its connection ends then, with the requests under way. It may come again, and
     /// is asked for anew.
@@ -62,7 +77,7 @@ pub trait Handler: Send + Sync + 'static {
     /// Each request runs as a task of its own. The task is dropped at its next await when the connection
     /// ends or the transport closes: work that must be finished belongs elsewhere. A panic is answered
     /// to the peer as [`Unanswered::HandlerFailed`](crate::Unanswered).
-    fn handle(&self, from: PeerId, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
+    fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
 }
 
 /// The use of a stream. Each peer and purpose has its own connection with one stream, so that

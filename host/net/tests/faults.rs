@@ -40,6 +40,18 @@ async fn refusal_is_per_purpose_and_says_why() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn stranger_that_says_nothing_holds_no_place() {
+    let server = server(&Script::new(Some((Purpose::Client, "unknown")))).await;
+    let (stranger, alpn) = (raw(b"none").await, Purpose::Client.alpn());
+    let connection = stranger.connect(iroh_addr(server.local()), alpn).await.unwrap();
+    // A connection that waited for its hello would end as `Busy`.
+    assert_eq!(
+        CloseCode::of(&connection.closed().await),
+        Some((CloseCode::Refused, "unknown".into()))
+    );
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
 async fn a_long_reason_is_cut_at_a_character() {
     let script = Script::new(Some((Purpose::Client, &"éa".repeat(1_000))));
     let (server, client) = (server(&script).await, client().await);

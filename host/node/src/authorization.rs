@@ -13,15 +13,20 @@
 //! of a client, before the request does anything and again before the answer leaves. Leaves out which permission a request
 //! needs (`aspen_core::authorize`).
 
+pub mod audit;
 mod change;
 mod check;
 mod copy;
+mod join;
 mod leases;
 mod mark;
-mod reach;
+mod signatures;
+mod stamp;
 
 pub use change::{change, list};
 pub use check::{allowed, is_about_node, is_current, lasts, try_to_renew, within_budget};
 pub use copy::{begin, follow, is_settled};
+pub use join::use_join;
 pub use leases::check_leases;
-pub use reach::confine;
+pub use signatures::{add_signature, check_signature};
+pub use stamp::stamp;

@@ -13,6 +13,7 @@ mod grants;
 mod member_transport;
 mod node_context;
 mod opener;
+mod refusals;
 mod slot;
 mod usage;
 
@@ -22,4 +23,5 @@ pub use find::{find, led, led_and_ready};
 pub use member_transport::MemberTransport;
 pub use node_context::NodeContext;
 pub use opener::ReplicaOpener;
+pub use refusals::WaitingRefusals;
 pub use usage::KnownClient;

@@ -18,6 +18,7 @@
 //! - `context`: the state that every part of a running node shares
 //! - `ask`: asking the leader of a shard, on any node
 //! - `system`: the values of the system group, and changing them
+//! - `protocol`: the version of the protocol that all nodes of the cluster know
 //! - `placement`: the placement map, and moving replicas as the map says
 //! - `authorization`: who may do what: the access list, and the check of each request
 //! - `functions`: uploaded components, and functions that run in the background
@@ -63,6 +64,7 @@ mod context;
 
 mod ask;
 mod system;
+mod protocol;
 mod placement;
 mod authorization;
 

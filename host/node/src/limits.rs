@@ -66,6 +66,18 @@ pub const ACCESS_TRY_WAIT: Duration = Duration::from_millis(500);
 /// such clients end at once.
 pub const ACCESS_SETTLE_WAIT: Duration = Duration::from_secs(1);
 
+/// The pause after refusals were written to the audit log: a flood of them makes two entries in this time.
+pub const AUDIT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Different refusals of a kind that wait for the audit log. Further ones are only counted.
+pub const AUDIT_WAITING_MAX: usize = 32;
+
+/// Milliseconds in which the same change again is no new event: a change comes once for each shard, and for each attempt.
+pub const AUDIT_REPEAT_MS: u64 = 60_000;
+
+/// Events in one answer: below 1 MB.
+pub const AUDIT_PAGE_EVENTS: usize = 1000;
+
 /// The time for which a transaction across shards is tried before the client is told to ask again.
 pub const ACROSS_WAIT: Duration = Duration::from_secs(4);
 

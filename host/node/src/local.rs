@@ -64,7 +64,7 @@ impl Transport for LocalTransport {
         let Some(node) = self.node.upgrade() else {
             return Box::pin(async { Err(NetError::Closed) });
         };
-        let handled = handle(node, self.own.id, purpose, body);
+        let handled = handle(node, self.own.id.into(), purpose, body);
         Box::pin(async move {
             let reply = tokio::time::timeout(deadline, handled).await;
             reply.map_err(|_| NetError::Deadline { peer, after: deadline, sent: true })

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_client::Client;
+use aspen_core::access::AuditKind;
 use aspen_core::codec::decode;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{Placement, ShardRouter};
@@ -16,7 +17,7 @@ use aspen_core::protocol::{
     Command, ErrorReply, NodeMetrics, Outcome, ReplicaStatus, RestoredPart,
 };
 use aspen_functions::WasmFunctions;
-use aspen_net::{BoxFuture, Handler, PeerAddr, PeerId, Purpose, Transport};
+use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
 use aspen_store::{Log, lacks_room};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -25,7 +26,7 @@ use snafu::ResultExt;
 use tokio::sync::{OnceCell, Semaphore};
 
 use crate::across;
-use crate::authorization;
+use crate::authorization::{self, audit};
 use crate::clock::NodeClock;
 use crate::config::{NodeConfig, Timing, raft_config};
 use crate::context::{Access, MemberTransport, NodeContext, ReplicaOpener, led};
@@ -292,6 +293,7 @@ fn spawn_tasks(node: &Arc<NodeContext>, timing: &Timing, heartbeat: Duration) {
     let (tasks, weak) = (node.tasks(), || Arc::downgrade(node));
     tasks.spawn(placement::follow(weak()));
     tasks.spawn(authorization::follow(weak()));
+    tasks.spawn(audit::record_refusals(weak(), node.refusals().clone()));
     tasks.spawn(placement::carry_out(weak()));
     tasks.spawn(periodic::send_heartbeats(weak(), heartbeat));
     tasks.spawn(periodic::compare_clocks(weak()));
@@ -310,13 +312,13 @@ fn spawn_tasks(node: &Arc<NodeContext>, timing: &Timing, heartbeat: Duration) {
 /// Answers a request of `from` to a node.
 pub(crate) fn handle(
     node: Arc<NodeContext>,
-    from: PeerId,
+    from: Origin,
     purpose: Purpose,
     body: Bytes,
 ) -> BoxFuture<Bytes> {
     match purpose {
         Purpose::Raft | Purpose::Snapshot => {
-            Box::pin(async move { peer_requests::serve(&node, from, body).await })
+            Box::pin(async move { peer_requests::serve(&node, from.id, body).await })
         }
         Purpose::Client => Box::pin(async move { requests::serve(&node, from, body).await }),
     }
@@ -326,8 +328,11 @@ pub(crate) fn handle(
 pub struct NodeHandler(pub Arc<ShardedRaftNode>);
 
 impl Handler for NodeHandler {
-    fn admit(&self, from: PeerId, purpose: Purpose) -> Result<(), String> {
-        self.0.context.access().admit(from, purpose)
+    fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String> {
+        let node = &self.0.context;
+        let what = if purpose == Purpose::Client { "is no client" } else { "is no node" };
+        let admitted = node.access().admit(from.id, purpose);
+        admitted.inspect_err(|_| audit::note_refusal(node, AuditKind::Stranger, from, what))
     }
 
     fn dismissed(&self, from: PeerId, purpose: Purpose) -> BoxFuture<()> {
@@ -338,7 +343,7 @@ impl Handler for NodeHandler {
         }
     }
 
-    fn handle(&self, from: PeerId, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes> {
+    fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes> {
         handle(self.0.context.clone(), from, purpose, body)
     }
 }

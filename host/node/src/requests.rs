@@ -2,6 +2,7 @@
 //!
 //! `serve.rs` is the one match over all requests; each other file answers one kind.
 
+mod administration;
 mod changes;
 mod checked;
 mod lease;

@@ -1,4 +1,4 @@
-//! The values of the system group: the placement map and the access list.
+//! The values of the system group: the placement map, the access list, and smaller ones.
 //!
 //! Each is the value of one key in the group's state; the version of the key is the value's *epoch*. Every node has a
 //! replica of the group, as a voter or a learner, so every node has a copy, a moment old. A change is a transaction that
@@ -8,12 +8,12 @@
 //! Promises that a change which was reported is committed. Leaves out the values themselves (`placement`,
 //! `authorization`).
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{ShardId, Version};
 use aspen_core::key::{Key, Value};
-use aspen_core::protocol::{Command, ErrorReply, Outcome};
+use aspen_core::protocol::{Command, Consistency, ErrorReply, Outcome};
 use aspen_core::transaction::{Expectation, Read, Transact, WriteOp};
 use aspen_core::view::HostError;
 use openraft::async_runtime::WatchReceiver;
@@ -25,6 +25,7 @@ use crate::ask::ask;
 use crate::context::NodeContext;
 use crate::limits::{MAP_AGAIN, MAP_WAIT, SERVED_AGAIN};
 use crate::peer::{LeaderReply, LeaderRequest};
+use crate::replica::Replica;
 
 /// A value with its epoch. Epoch 0: there is none yet.
 pub struct SystemValue<T> {
@@ -32,7 +33,8 @@ pub struct SystemValue<T> {
     pub value: T,
 }
 
-fn key_of(name: &str) -> Key {
+/// Returns the key of a value.
+pub fn key_of(name: &str) -> Key {
     Key::try_from(name).expect("it is a key")
 }
 
@@ -49,6 +51,26 @@ pub fn stored<T: Default + DeserializeOwned>(
     let value =
         value.map_err(|error| HostError::new("reading a value of the system group", error))?;
     Ok(Some(SystemValue { epoch: record.version.get(), value }))
+}
+
+/// Returns this node's replica of the system group, once it has every change that was reported.
+pub async fn caught_up(node: &NodeContext) -> Result<Arc<Replica>, ErrorReply> {
+    let system = node.replica(ShardId::SYSTEM).ok_or_else(silent)?;
+    system.ready(Consistency::Stale { max_age_ms: 0 }).await.map_err(|_| silent())?;
+    Ok(system)
+}
+
+/// Returns a value with every change that was reported.
+pub async fn latest<T: Default + DeserializeOwned>(
+    node: &NodeContext,
+    name: &str,
+) -> Result<SystemValue<T>, ErrorReply> {
+    caught_up(node).await?;
+    stored(node, name).ok().flatten().ok_or_else(silent)
+}
+
+fn silent() -> ErrorReply {
+    ErrorReply::Unavailable { reason: "the system group does not answer".into() }
 }
 
 /// Calls `look` whenever the state of the system group may have changed, until the node is gone.
@@ -83,15 +105,25 @@ pub async fn update<T: Default + Clone + Serialize + DeserializeOwned>(
     name: &str,
     change: impl Fn(&mut T) -> Result<bool, ErrorReply>,
 ) -> Result<SystemValue<T>, ErrorReply> {
+    update_with(node, name, |value, _| change(value)).await
+}
+
+/// Changes a value as [`update`] does; `change` may add writes of other keys to the same commit.
+pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
+    node: &NodeContext,
+    name: &str,
+    change: impl Fn(&mut T, &mut Vec<WriteOp>) -> Result<bool, ErrorReply>,
+) -> Result<SystemValue<T>, ErrorReply> {
     let until = Instant::now() + MAP_WAIT;
     let mut newest = 0;
     loop {
         if let Some(SystemValue { epoch, value }) = stored_since::<T>(node, name, newest).await {
-            let mut next = value.clone();
-            if !change(&mut next)? {
+            let (mut next, mut writes) = (value.clone(), vec![]);
+            if !change(&mut next, &mut writes)? {
                 return Ok(SystemValue { epoch, value });
             }
-            let propose = LeaderRequest::Propose(replacement(name, epoch, &next)?);
+            writes.push(write_of(name, &next)?);
+            let propose = LeaderRequest::Propose(replacement(name, epoch, writes));
             let left = until.saturating_duration_since(Instant::now());
             let outcome = match ask(node, ShardId::SYSTEM, propose, left).await {
                 Some(LeaderReply::Outcome(outcome, _)) => decode(&outcome).ok(),
@@ -107,8 +139,7 @@ pub async fn update<T: Default + Clone + Serialize + DeserializeOwned>(
             }
         }
         if Instant::now() >= until || node.is_stopping() {
-            let reason = "the system group does not answer".into();
-            return Err(ErrorReply::Unavailable { reason });
+            return Err(silent());
         }
     }
 }
@@ -129,16 +160,20 @@ async fn stored_since<T: Default + DeserializeOwned>(
     }
 }
 
-/// Returns the transaction that replaces the value of `epoch` by `next`.
-fn replacement<T: Serialize>(name: &str, epoch: u64, next: &T) -> Result<Command, ErrorReply> {
-    let value = Value::new(encode(next));
+/// Returns the write of a value.
+pub fn write_of<T: Serialize>(name: &str, value: &T) -> Result<WriteOp, ErrorReply> {
+    let value = Value::new(encode(value));
     let value = value
         .map_err(|error| ErrorReply::Invalid { reason: format!("{name} is too large: {error}") })?;
+    Ok(WriteOp::set(key_of(name), value))
+}
+
+/// Returns the transaction that does the writes if the value is still of `epoch`.
+fn replacement(name: &str, epoch: u64, writes: Vec<WriteOp>) -> Command {
     let expected = match epoch {
         0 => Expectation::Absent,
         epoch => Expectation::Version(Version::new(epoch)),
     };
     let reads = vec![Read::Key { key: key_of(name), expected }];
-    let transact = Transact { reads, ..Transact::writes([WriteOp::set(key_of(name), value)]) };
-    Ok(Command::Transact(transact))
+    Command::Transact(Transact { reads, ..Transact::writes(writes) })
 }

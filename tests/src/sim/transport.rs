@@ -101,10 +101,10 @@ async fn answer(
     if ask.to != local.id {
         return WireReply::OtherPeer;
     }
-    match handler.admit(ask.from.id, purpose) {
+    match handler.admit(ask.from.id.into(), purpose) {
         Ok(()) => {
             let dismissed = handler.dismissed(ask.from.id, purpose);
-            let handled = handler.handle(ask.from.id, purpose, ask.body);
+            let handled = handler.handle(ask.from.id.into(), purpose, ask.body);
             match select(handled, dismissed).await {
                 Either::Left((answer, _)) => WireReply::Answered(answer),
                 Either::Right(_) => WireReply::Dismissed,

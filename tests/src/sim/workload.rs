@@ -1,7 +1,7 @@
 //! The kinds of work that clients of a run do.
 //!
 //! The order of the kinds is a part of a seed's meaning: the plan picks from [`Workload::ALL`] in that
-//! order, but for the last three, which every sixth plan has in addition. Leaves out the work itself: see `workloads.rs`.
+//! order, but for the last four, which every sixth plan has in addition. Leaves out the work itself: see `workloads.rs`.
 
 /// A kind of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,11 +38,13 @@ pub enum Workload {
     Watches,
     /// Workers of a consumer count the changes of keys.
     Consumers,
+    /// Keys come and go under a quota, on one shard and across shards.
+    Quotas,
 }
 
 impl Workload {
     /// All of them.
-    pub const ALL: [Workload; 16] = [
+    pub const ALL: [Workload; 17] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -59,5 +61,6 @@ impl Workload {
         Workload::Large,
         Workload::Watches,
         Workload::Consumers,
+        Workload::Quotas,
     ];
 }

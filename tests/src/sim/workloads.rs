@@ -13,6 +13,7 @@ mod large;
 mod leases;
 mod lists;
 mod numbers;
+mod quotas;
 mod schedules;
 mod stale;
 mod uploads;
@@ -34,6 +35,7 @@ impl Workload {
             Workload::Branches => branches::prepare(client, site).await,
             Workload::Schedules => schedules::prepare(client, site).await,
             Workload::Versions => versions::prepare(client, site).await,
+            Workload::Quotas => quotas::prepare(client).await,
             _ => {}
         }
     }
@@ -54,6 +56,7 @@ impl Workload {
             Workload::Schedules => schedules::start(site),
             Workload::Versions => versions::start(site),
             Workload::Numbers => numbers::start(site),
+            Workload::Quotas => quotas::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

@@ -1,7 +1,7 @@
 //! Requests and answers about the access list, for `codec.rs`.
 
-use aspen_core::access::{AccessChange, AccessList};
-use aspen_core::ids::{Caller, Name, NodeId};
+use aspen_core::access::{AccessChange, AccessList, AuditKind, Signature};
+use aspen_core::ids::{Caller, ComponentHash, Name, NodeId};
 use aspen_core::protocol::{ClientUsage, ErrorReply, Request, Response};
 
 pub fn requests() -> Vec<Request> {
@@ -11,11 +11,19 @@ pub fn requests() -> Vec<Request> {
         names: "shop*".parse().unwrap(),
         keys: vec![r"\x00*".parse().unwrap()],
     };
+    let (component, publisher) = (ComponentHash::new([7; 32]), Caller::new([7; 32]));
+    let signature = Box::new(Signature { component, publisher, bytes: vec![7; 64].into() });
+    let sign = Request::AddSignature { name: role.clone(), signature };
     let changes = [AccessChange::SetRole { role, permissions }, reach];
     changes
         .into_iter()
         .map(Request::ChangeAccess)
-        .chain([Request::Access, Request::Usage])
+        .chain([
+            Request::Access,
+            Request::Usage,
+            sign,
+            Request::Audit { kind: AuditKind::Denial, after: 300 },
+        ])
         .collect()
 }
 

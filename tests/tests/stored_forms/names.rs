@@ -3,13 +3,15 @@
 //! `tests/golden/names-N.txt` holds the names of each set of forms. New variants go to the end of an enum. A
 //! line that changes in any other way is a new form: see [`crate::FORMS`].
 
-use aspen_core::access::{AccessChange, AccessEvent, AccessList, Principal};
+use aspen_core::access::{
+    AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Principal, Signature,
+};
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::function::{
     Call, CallEnd, CallEndKind, CallNote, Field, FunctionSignature, FunctionStatistics, GuestFault,
     Histogram, Manifest, Type,
 };
-use aspen_core::ids::{ComponentRef, RequestId, TxnId};
+use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
 use aspen_core::key::KeyRange;
 use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas};
 use aspen_core::protocol::{
@@ -18,10 +20,10 @@ use aspen_core::protocol::{
     NodeMetrics, NodeStatus, Outcome, Page, Query, QueryReply, Rehearsal, ReplicaStatus, Request,
     Response, RestoredPart, ScanRequest, ScanToken, Upload, UploadPart, ViewInfo, WatchToken,
 };
-use aspen_core::refusal::Refusal;
+use aspen_core::refusal::{QuotaUnit, Refusal};
 use aspen_core::state::{
-    ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun, LeaseImage, NewSchedule, Retention,
-    Schedule, SessionImage, StateHash, UploadParts, Verification,
+    Amount, ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun, LeaseImage, NewSchedule, Quota,
+    QuotaLimit, Retention, Schedule, SessionImage, StateHash, UploadParts, Verification,
 };
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
@@ -54,7 +56,8 @@ fn lines() -> String {
         DiskUse Cause Change ChangeSet Image ChangesFrom ChangesPage ChangesRequest
         WatchToken ChangeLog ChangeLogStatus Retention FinishWithoutTime At
         RestoredPart LeasePage ComponentPart Rehearsal AccessList Principal AccessEvent
-        AccessChange ClientUsage NodeMetrics
+        AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
+        AuditEvent AuditKind CallerPrincipal
     }
 }
 

@@ -3,27 +3,28 @@
 //! Promises that the text of a ticket goes to standard output alone, so it can be written to a file, and that a change
 //! has taken effect when its command ends. Leaves out the check of requests (`aspen-node`).
 
-use std::collections::BTreeMap;
+mod keys;
+mod reports;
+
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use aspen_client::{AccessChange, Client, Permission, Principal};
-use aspen_core::access::{AccessEvent, AccessList, Grant};
-use aspen_core::ids::{Caller, Name, NodeId, Timestamp};
+use aspen_client::{AccessChange, Client, Permission};
+use aspen_core::ids::{Caller, Name, NodeId};
 use aspen_core::key::Pattern;
-use aspen_core::protocol::ErrorReply;
 use aspen_net::limits::TICKET_NODES_MAX;
-use aspen_net::{PeerAddr, PeerId, Secret, Ticket};
-use aspen_node::{Folder, FolderError, replace_file, secret_file};
+use aspen_net::{PeerAddr, PeerId, Secret};
+use aspen_node::replace_file;
 use aspen_store::folder_of;
 use clap::{Args, Subcommand};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
-use crate::commands::connect::{answers, read_ticket};
-use crate::commands::values::{duration, now};
+use self::keys::{complete, new_key, rescue, ticket};
+use self::reports::{list, log, usage, who, whole_list};
+use crate::commands::values::{Limit, duration, limit, name};
 use crate::failure::Failure;
-use crate::print::{say, tell, time};
+use crate::print::{say, tell};
 
 const ACCESS_HELP: &str = "\
 Permissions:
@@ -32,23 +33,25 @@ Permissions:
   write:orders/*      set and remove them
   deploy:shop         upload components under this name, read their logs, schedule calls; what they may touch says `reach`
   observe, backup     see the state of nodes; read everything that a backup has
-  join                let a node into the cluster: for the ticket of `aspen node --join`
-  admin               everything
+  sign:shop           sign components for this name; while a role has this, the name takes no unsigned component
+  join                let one node into the cluster: see `invite`
+  admin               everything but sign
   Without its last part a permission is about all: `call:shop`, `read`.
 
 Examples:
   aspen access role till call:shop:sell 'read:catalog/*'       make a role, or change it
   aspen access add till-1 --role till --ticket till-1.ticket   make a principal with this role, and its ticket
   aspen access reach shop 'shop/*' 'catalog/*'                 functions of `shop` touch no other keys
+  aspen access invite n4 --ticket n4.ticket                    a ticket for one `aspen node --join`
   aspen access who write:catalog/7                             who may do this?
   aspen access remove till-1                                   no node serves it when the command ends";
 
 /// `aspen access`
 #[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true, after_help = ACCESS_HELP)]
+#[command(after_help = ACCESS_HELP)]
 pub struct Access {
     /// Print as JSON.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub json: bool,
     /// Another action than to list roles and principals.
     #[command(subcommand)]
@@ -91,6 +94,21 @@ pub enum AccessCommand {
         #[arg(long)]
         key: Option<PeerId>,
     },
+    /// Make a ticket that lets one node join, and nothing else; prints the ticket.
+    Invite {
+        /// The principal of the ticket, such as the name of the machine.
+        #[arg(value_parser = name)]
+        principal: Name,
+        /// The time in which the node must join.
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
+        expires: Duration,
+        /// Only the node with this public key: `aspen access new-key DATA/node.key` prints it on the node's machine.
+        #[arg(long, value_name = "KEY")]
+        node_key: Option<PeerId>,
+        /// Write the ticket to this new file, which only its owner can read, instead of printing it.
+        #[arg(long, value_name = "FILE")]
+        ticket: Option<PathBuf>,
+    },
     /// Give a principal other roles, another end or another budget; the rest stays.
     Change {
         /// The principal.
@@ -123,22 +141,11 @@ pub enum AccessCommand {
     Who {
         /// The permission, such as `write:catalog/7` or `call:shop:sell`.
         permission: Permission,
-        /// Print as JSON.
-        #[arg(long)]
-        json: bool,
     },
     /// Print what each principal has asked of the nodes since they started, and what was refused.
-    Usage {
-        /// Print as JSON.
-        #[arg(long)]
-        json: bool,
-    },
+    Usage,
     /// Print the last changes of roles and principals: when, by whom, what.
-    Log {
-        /// Print as JSON.
-        #[arg(long)]
-        json: bool,
-    },
+    Log,
     /// Make a secret key for a client, and print its public key for `add --key`.
     NewKey {
         /// The file for the secret key.
@@ -173,47 +180,33 @@ pub struct Limits {
     pub budget: Option<Limit<u32>>,
 }
 
-/// A limit; `None`: there is none.
-#[derive(Clone, Copy, Debug)]
-pub struct Limit<T>(Option<T>);
-
-/// Reads a limit, or the word for none.
-fn limit<T, E: ToString>(
-    text: &str,
-    none: &str,
-    read: impl Fn(&str) -> Result<T, E>,
-) -> Result<Limit<T>, String> {
-    if text == none {
-        return Ok(Limit(None));
-    }
-    let limit = read(text).map_err(|error| format!("{}; or {none}", error.to_string()))?;
-    Ok(Limit(Some(limit)))
-}
-
 fn units(text: &str) -> Result<u32, String> {
     let units = text.parse().ok().filter(|units| *units > 0);
     units.ok_or_else(|| "a number from 1 to 4294967295".into())
 }
 
-fn name(text: &str) -> Result<Name, String> {
-    Name::new(text).map_err(|error| error.to_string())
-}
-
-impl AccessCommand {
+impl Access {
     /// Runs an action that needs no cluster; returns `None` for all others.
     pub fn run_alone(&self) -> Option<Result<(), Failure>> {
-        match self {
-            AccessCommand::NewKey { file } => Some(new_key(file)),
-            AccessCommand::Complete { ticket, key_file } => Some(complete(ticket, key_file)),
-            AccessCommand::Rescue { data } => Some(rescue(data)),
-            _ => None,
-        }
+        let (field, made) = match self.command.as_ref()? {
+            AccessCommand::NewKey { file } => ("key", new_key(file)),
+            AccessCommand::Complete { ticket, key_file } => ("ticket", complete(ticket, key_file)),
+            AccessCommand::Rescue { data } => ("ticket", rescue(data)),
+            _ => return None,
+        };
+        Some(made.and_then(|text| tell(self.json, &text, &json!({ field: text }))))
     }
 }
 
 /// Runs `aspen access`.
 pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
     let Some(command) = &options.command else { return list(client, options.json).await };
+    let json = options.json;
+    let change = async |client, wanted: AccessChange| {
+        let text = wanted.to_string();
+        let silent = change(client, wanted).await?;
+        if json { say(&json!({ "change": text, "silent": silent }).to_string()) } else { Ok(()) }
+    };
     match command {
         AccessCommand::Role { role, permissions } => {
             let (role, permissions) = (role.clone(), permissions.clone());
@@ -228,7 +221,13 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
             let secret = if key.is_none() { Some(Secret::generate()) } else { None };
             let key = key.or_else(|| secret.as_ref().map(Secret::public));
             let principal = set_principal(principal, roles, limits, key);
-            add(client, principal, secret, ticket.as_deref()).await
+            add(client, principal, secret, ticket.as_deref(), json).await
+        }
+        AccessCommand::Invite { principal, expires, node_key, ticket } => {
+            let (role, secret) = (joining_role(client, *node_key).await?, Secret::generate());
+            let limits = Limits { expires: Some(Limit(Some(*expires))), budget: None };
+            let principal = set_principal(principal, &[role], &limits, Some(secret.public()));
+            add(client, principal, Some(secret), ticket.as_deref(), json).await
         }
         AccessCommand::Change { roles, limits: Limits { expires: None, budget: None }, .. }
             if roles.is_empty() =>
@@ -252,9 +251,9 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
             let (names, keys) = (names.clone(), keys.clone());
             change(client, AccessChange::SetReach { names, keys }).await
         }
-        AccessCommand::Who { permission, json } => who(client, permission, *json).await,
-        AccessCommand::Usage { json } => usage(client, *json).await,
-        AccessCommand::Log { json } => log(client, *json).await,
+        AccessCommand::Who { permission } => who(client, permission, json).await,
+        AccessCommand::Usage => usage(client, json).await,
+        AccessCommand::Log => log(client, json).await,
         AccessCommand::NewKey { .. }
         | AccessCommand::Complete { .. }
         | AccessCommand::Rescue { .. } => {
@@ -263,14 +262,24 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
     }
 }
 
-/// Returns the access list; only administrators see all of it.
-async fn whole_list(client: &Client) -> Result<AccessList, Failure> {
-    let (epoch, list) = client.access().await?;
-    if epoch == 0 || list.is_whole() {
-        return Ok(list);
+/// Returns a role that may let a node join and nothing else; makes the role if need be.
+async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Failure> {
+    let key = node.map(|key| key.to_string());
+    let role = key.as_ref().map_or("join".into(), |key| format!("join-{key:.12}"));
+    let role = name(&role).map_err(|message| Failure::Usage { message })?;
+    let permissions =
+        vec![Permission::Join(key.map_or(Pattern::all(), |key| Pattern::of_name(&key)))];
+    match whole_list(client).await?.roles.get(&role) {
+        Some(held) if *held == permissions => {}
+        Some(_) => {
+            let message = format!("role {role} has other permissions: remove the role first");
+            return Err(Failure::Refused { message });
+        }
+        None => {
+            drop(change(client, AccessChange::SetRole { role: role.clone(), permissions }).await?)
+        }
     }
-    let refused = ErrorReply::Denied { needs: Permission::Admin };
-    Err(Failure::Refused { message: refused.to_string() })
+    Ok(role)
 }
 
 fn must_exist(what: &str, name: &impl Display, exists: bool) -> Result<(), Failure> {
@@ -296,14 +305,14 @@ fn set_principal(
 }
 
 /// Makes a change, and names the nodes that have not taken it.
-async fn change(client: &Client, change: AccessChange) -> Result<(), Failure> {
+async fn change(client: &Client, change: AccessChange) -> Result<Vec<NodeId>, Failure> {
     let silent: Vec<NodeId> = client.change_access(change).await?;
-    for node in silent {
+    for node in &silent {
         eprintln!(
             "aspen: warning: {node} does not answer; it serves no client before it has heard of the change"
         );
     }
-    Ok(())
+    Ok(silent)
 }
 
 /// Makes a principal, and prints its ticket or writes it to a file.
@@ -312,6 +321,7 @@ async fn add(
     principal: AccessChange,
     secret: Option<Secret>,
     file: Option<&Path>,
+    as_json: bool,
 ) -> Result<(), Failure> {
     if let Some(file) = file.filter(|file| file.exists()) {
         let message = format!("{} exists: remove it, or name another file", file.display());
@@ -326,157 +336,12 @@ async fn add(
     let nodes = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
     let nodes: Vec<PeerAddr> = nodes.take(TICKET_NODES_MAX).collect();
     let ticket = ticket(info.cluster, nodes, secret)?;
-    let Some(file) = file else { return say(&ticket) };
-    replace_file(file, format!("{ticket}\n").as_bytes()).or_else(|error| {
+    let print = || tell(as_json, &ticket, &json!({ "ticket": ticket }));
+    let Some(file) = file else { return print() };
+    if let Err(error) = replace_file(file, format!("{ticket}\n").as_bytes()) {
         // The secret is nowhere else.
         eprintln!("aspen: warning: {error}; the ticket is printed instead");
-        say(&ticket)
-    })
-}
-
-fn ticket(cluster: u128, nodes: Vec<PeerAddr>, secret: Option<Secret>) -> Result<String, Failure> {
-    let ticket = Ticket::new(cluster, nodes, secret);
-    ticket
-        .map(|ticket| ticket.to_string())
-        .map_err(|error| Failure::Refused { message: error.to_string() })
-}
-
-async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let (epoch, list) = client.access().await?;
-    if as_json {
-        let principal = |(name, held): (&Name, &Principal)| {
-            json!({
-                "principal": name, "roles": held.roles, "key": held.key.to_string(),
-                "until_ms": held.until.map(Timestamp::get), "budget": held.budget,
-            })
-        };
-        let principals: Vec<Json> = list.principals.iter().map(principal).collect();
-        return say(
-            &json!({ "epoch": epoch, "roles": list.roles, "principals": principals, "reaches": list.reaches }).to_string()
-        );
+        return print();
     }
-    if epoch == 0 {
-        say("every ticket of this cluster may do everything")?;
-        return say(
-            "the first `aspen access role NAME PERMISSION...` or `aspen access add` begins an access list",
-        );
-    }
-    let width = list.roles.keys().chain(list.principals.keys()).map(|name| name.as_str().len());
-    let width = width.max().unwrap_or(0).max("principal".len());
-    say(&format!("{:<width$}  permissions", "role"))?;
-    for (role, permissions) in &list.roles {
-        say(&format!("{:<width$}  {}", role.as_str(), spaced(permissions)))?;
-    }
-    say(&format!("\n{:<width$}  {:<20}  roles", "principal", "until"))?;
-    for (name, Principal { roles, until, budget, .. }) in &list.principals {
-        let until = until.map_or_else(|| "-".into(), time);
-        let budget = budget.map_or_else(String::new, |units| format!("  ({units} units/s)"));
-        say(&format!("{:<width$}  {until:<20}  {}{budget}", name.as_str(), spaced(roles)))?;
-    }
-    if !list.reaches.is_empty() {
-        say(&format!("\n{:<width$}  keys that its functions may touch", "component"))?;
-    }
-    for (names, keys) in &list.reaches {
-        say(&format!("{:<width$}  {}", names.to_string(), spaced(keys)))?;
-    }
-    Ok(())
-}
-
-fn spaced(all: &[impl ToString]) -> String {
-    all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-}
-
-async fn who(client: &Client, permission: &Permission, as_json: bool) -> Result<(), Failure> {
-    let list = whole_list(client).await?;
-    if list == AccessList::default() && !as_json {
-        return say("every ticket of this cluster: there is no access list");
-    }
-    let now = now();
-    let is_allowed = |grant: Grant| !grant.is_over(now) && grant.allows(permission);
-    let may = list.principals.iter().filter(|(_, held)| is_allowed(list.grant(held)));
-    let names: Vec<&Name> = may.map(|(name, _)| name).collect();
-    if as_json {
-        return say(&json!({ "permission": permission, "principals": names }).to_string());
-    }
-    names.iter().try_for_each(|name| say(name.as_str()))
-}
-
-async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let (_, list) = client.access().await?;
-    let mut all: BTreeMap<String, [u64; 4]> = BTreeMap::new();
-    for (node, used) in answers(client.usage().await)? {
-        match used {
-            Err(error) => eprintln!("aspen: warning: {} does not answer: {error}", node.addr),
-            Ok(used) => used.iter().for_each(|used| {
-                let name =
-                    list.find(used.key).map_or_else(|| used.key.to_string(), Name::to_string);
-                let sums = all.entry(name).or_default();
-                let counts = [used.requests, used.units, used.denied, used.over_budget];
-                sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
-            }),
-        }
-    }
-    if as_json {
-        let row = |(name, [requests, units, denied, over]): (&String, &[u64; 4])| json!({ "principal": name, "requests": requests, "units": units, "denied": denied, "over_budget": over });
-        return say(&Json::from(all.iter().map(row).collect::<Vec<_>>()).to_string());
-    }
-    let width = all.keys().map(String::len).max().unwrap_or(0).max("principal".len());
-    say(&format!(
-        "{:<width$}  {:>10}  {:>10}  {:>8}  {:>11}",
-        "principal", "requests", "units", "denied", "over budget"
-    ))?;
-    all.iter().try_for_each(|(name, [requests, units, denied, over])| {
-        say(&format!("{name:<width$}  {requests:>10}  {units:>10}  {denied:>8}  {over:>11}"))
-    })
-}
-
-async fn log(client: &Client, as_json: bool) -> Result<(), Failure> {
-    for event in &whole_list(client).await?.events {
-        let AccessEvent { time: at, by, what } = event;
-        let json = json!({ "time_ms": at.get(), "by": by, "what": what });
-        tell(as_json, &format!("{}  by {by}: {what}", time(*at)), &json)?;
-    }
-    Ok(())
-}
-
-fn new_key(file: &Path) -> Result<(), Failure> {
-    if file.exists() {
-        let message = format!("{} exists: a key is never replaced", file.display());
-        return Err(Failure::Refused { message });
-    }
-    let secret =
-        secret_file(file).map_err(|error| Failure::Refused { message: error.to_string() })?;
-    say(&secret.public().to_string())
-}
-
-fn complete(text: &str, key_file: &Path) -> Result<(), Failure> {
-    let message = format!("not found: {}", key_file.display());
-    if !key_file.exists() {
-        return Err(Failure::NotFound { message });
-    }
-    let secret =
-        secret_file(key_file).map_err(|error| Failure::Refused { message: error.to_string() })?;
-    let without = read_ticket(text)?;
-    if without.secret().is_some() {
-        let message = "this ticket has a secret already: use it as it is".into();
-        return Err(Failure::Refused { message });
-    }
-    say(&ticket(without.cluster(), without.nodes().to_vec(), Some(secret))?)
-}
-
-fn rescue(data: &Path) -> Result<(), Failure> {
-    let refused = |error: aspen_node::FolderError| Failure::Refused { message: error.to_string() };
-    let folder = Folder::open_existing(data).map_err(|error| match error {
-        FolderError::InUse { .. } => {
-            Failure::Refused { message: format!("{error}: stop the node first") }
-        }
-        error => refused(error),
-    })?;
-    let (mut identity, secret) = (folder.identity().map_err(refused)?, Secret::generate());
-    identity.rescuer = Some(secret.public());
-    folder.save(&identity).map_err(refused)?;
-    eprintln!(
-        "start the node: it takes this ticket as an administrator's until it starts once more"
-    );
-    say(&ticket(identity.cluster, vec![identity.address], Some(secret))?)
+    if as_json { say(&json!({ "file": file.to_string_lossy() }).to_string()) } else { Ok(()) }
 }

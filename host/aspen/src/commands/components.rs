@@ -9,7 +9,9 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::compatibility::Compatibility;
 use crate::commands::names;
+use crate::commands::sign::SignatureOption;
 use crate::commands::upload_bar::UploadBar;
+use crate::commands::values::read_file;
 use crate::failure::Failure;
 use crate::print::{say, tell, time as print_time, warn};
 
@@ -23,6 +25,8 @@ pub struct Upload {
     pub name: String,
     #[command(flatten)]
     pub compatibility: Compatibility,
+    #[command(flatten)]
+    pub signature: SignatureOption,
     /// Print as JSON.
     #[arg(long)]
     pub json: bool,
@@ -55,6 +59,8 @@ pub struct Alias {
     pub component: String,
     #[command(flatten)]
     pub compatibility: Compatibility,
+    #[command(flatten)]
+    pub signature: SignatureOption,
     /// Print as JSON.
     #[arg(long)]
     pub json: bool,
@@ -89,6 +95,8 @@ pub struct Canary {
     pub off: bool,
     #[command(flatten)]
     pub compatibility: Compatibility,
+    #[command(flatten)]
+    pub signature: SignatureOption,
     /// Print as JSON.
     #[arg(long)]
     pub json: bool,
@@ -116,16 +124,14 @@ pub struct Describe {
 
 /// Uploads a component.
 pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
-    let Upload { file, name, compatibility, json } = options;
-    let bytes = std::fs::read(file);
-    let bytes = bytes.map_err(|error| Failure::Usage {
-        message: format!("cannot read {}: {error}", file.display()),
-    })?;
+    let Upload { file, name, compatibility, signature, json } = options;
+    let bytes = read_file(file)?;
     // The nodes check the component too. This check answers before megabytes are sent.
     let manifest = check(&bytes)
         .map_err(|error| Failure::Refused { message: format!("{}: {error}", file.display()) })?;
     warn(&bytes, &manifest);
     compatibility.check(client, name, &manifest).await?;
+    signature.send(client, name, manifest.component).await?;
     let size = bytes.len();
     let bar = UploadBar::new(size);
     let hash = client.upload_with(name, bytes, |progress| bar.show(progress)).await;
@@ -195,10 +201,11 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
 
 /// Points a name to a component.
 pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
-    let Alias { name, component, compatibility, json } = options;
+    let Alias { name, component, compatibility, signature, json } = options;
     let hash = names::hash_of(client, component).await?;
     let manifest = client.describe(&sha256(hash)).await?;
     compatibility.check(client, name, &manifest).await?;
+    signature.send(client, name, manifest.component).await?;
     client.point(name, hash).await?;
     let text = format!("{name} is now {}", sha256(hash));
     tell(*json, &text, &json!({ "name": name, "component": hash.to_string() }))
@@ -230,7 +237,7 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
 
 /// Begins, ends or shows a canary.
 pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
-    let Canary { name, to, percent, off, compatibility, json } = options;
+    let Canary { name, to, percent, off, compatibility, signature, json } = options;
     if let Some((to, percent)) = to.as_ref().zip(*percent) {
         let to = names::hash_of(client, to).await?;
         if names::history(client, name).await?.now().component == to {
@@ -239,6 +246,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         }
         let manifest = client.describe(&sha256(to)).await?;
         compatibility.check(client, name, &manifest).await?;
+        signature.send(client, name, manifest.component).await?;
         client.canary(name, Some((to, percent))).await?;
     } else if *off {
         client.canary(name, None).await?;

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_client::{Client, Options, PeerAddr, RequestError, Ticket};
+use aspen_client::{Client, Options, PeerAddr, RequestError, Secret, Ticket};
 use aspen_core::protocol::ErrorReply;
 
 use crate::failure::Failure;
@@ -92,6 +92,14 @@ pub fn read_ticket(connect: &str) -> Result<Ticket, Failure> {
     };
     let ticket = text.trim().parse::<Ticket>();
     ticket.map_err(|error| Failure::Usage { message: format!("bad ticket: {error}") })
+}
+
+/// Reads a secret key that `aspen access new-key` made.
+pub fn read_secret(file: &Path) -> Result<Secret, Failure> {
+    if !file.exists() {
+        return Err(Failure::NotFound { message: format!("not found: {}", file.display()) });
+    }
+    aspen_node::secret_file(file).map_err(|error| Failure::Refused { message: error.to_string() })
 }
 
 /// Returns the answers of nodes. Fails if one says that this client is over its budget, and if none answers and one says that

@@ -2,13 +2,15 @@
 //!
 //! Promises that every command reads a key as `aspen scan` prints it, and that all times have one form.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use aspen_client::{At, Revision, Timestamp};
+use aspen_client::{At, Name, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, unescape};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::failure::Failure;
 use crate::txn_text::parse_ms;
 
 /// Reads a key. A backslash begins an escape, such as `\x00`; all other text stands for itself.
@@ -105,4 +107,32 @@ pub fn node_number(text: &str) -> Result<u64, String> {
 pub fn shard_number(text: &str) -> Result<u16, String> {
     let number = text.strip_prefix('s').unwrap_or(text).parse();
     number.map_err(|_| format!("{text:?} is no shard: write 3 or s3"))
+}
+
+/// A limit; `None`: there is none.
+#[derive(Clone, Copy, Debug)]
+pub struct Limit<T>(pub Option<T>);
+
+/// Reads a limit, or the word for none.
+pub fn limit<T, E: ToString>(
+    text: &str,
+    none: &str,
+    read: impl Fn(&str) -> Result<T, E>,
+) -> Result<Limit<T>, String> {
+    if text == none {
+        return Ok(Limit(None));
+    }
+    let limit = read(text).map_err(|error| format!("{}; or {none}", error.to_string()))?;
+    Ok(Limit(Some(limit)))
+}
+
+/// Reads a name.
+pub fn name(text: &str) -> Result<Name, String> {
+    Name::new(text).map_err(|error| error.to_string())
+}
+
+/// Reads a file that an argument names.
+pub fn read_file(file: &Path) -> Result<Vec<u8>, Failure> {
+    let unread = |error| format!("cannot read {}: {error}", file.display());
+    std::fs::read(file).map_err(|error| Failure::Usage { message: unread(error) })
 }

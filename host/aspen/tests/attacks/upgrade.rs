@@ -35,8 +35,10 @@ async fn process_cluster_of_an_earlier_build_is_upgraded_under_load() {
             assert!(put.status.success(), "{put:?}");
         }
         // What a node of the earlier build would not keep to does not begin before all nodes are new.
-        let role = nodes.command(new, &["access", "role", "reader", "read"]);
-        assert_eq!(role.status.success(), step == steps.len(), "{role:?}");
+        for newer in [["access", "role", "release", "sign:shop"], ["quota", "q/*", "--keys", "9"]] {
+            let done = nodes.command(new, &newer);
+            assert_eq!(done.status.success(), step == steps.len(), "{done:?}");
+        }
     }
     let history = load.finish().await;
     nodes.must_be_equal().await;

@@ -25,6 +25,7 @@ mod metrics;
 mod operate;
 mod placement;
 mod python;
+mod rights;
 mod server;
 mod service;
 mod session;

@@ -39,6 +39,22 @@ impl Node {
         assert_eq!((code, &errors[..]), (0, ""), "{args:?}");
         output
     }
+
+    /// Runs a command whose words stand between blanks, as [`Node::ok`] does.
+    pub fn does(&self, line: &str) -> String {
+        self.ok(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Runs such a command, which must end with this code and say these words.
+    pub fn fails(&self, line: &str, code: i32, words: &str) {
+        let told = self.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(told.0 == code && told.2.contains(words), "{line}: {told:?}");
+    }
+
+    /// Returns the path of a file beside the node's folder.
+    pub fn file(&self, name: &str) -> String {
+        path(&self.dir.with_file_name(name)).into()
+    }
 }
 
 #[test]

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
-use aspen_core::access::{AccessChange, AccessList};
+use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
 use aspen_core::ids::NodeId;
 use aspen_core::protocol::{ClientUsage, Request, Response};
 use aspen_net::PeerAddr;
 
+use crate::arguments::to_name;
 use crate::client::Client;
 use crate::error::*;
 
@@ -33,6 +34,34 @@ impl Client {
             _ => None,
         };
         self.ask_every_node(&Request::Usage, usage).await
+    }
+
+    /// Returns the next events of a kind from the audit log, up to 1,000: those with a higher number than `after`.
+    /// Numbers begin at 1 and have no gaps, so a gap shows events that are not kept any more.
+    pub async fn audit(
+        &self,
+        kind: AuditKind,
+        after: u64,
+    ) -> Result<Vec<(u64, AuditEvent)>, RequestError> {
+        match self.link().ask_any_at_length(Duration::ZERO, &Request::Audit { kind, after }).await?
+        {
+            Response::Audit(events) => Ok(events),
+            _ => ProtocolSnafu.fail(),
+        }
+    }
+
+    /// Gives the cluster a publisher's signature, so that a name which demands one takes the component.
+    pub async fn add_signature(
+        &self,
+        name: &str,
+        signature: Signature,
+    ) -> Result<(), RequestError> {
+        let request =
+            Request::AddSignature { name: to_name(name)?, signature: Box::new(signature) };
+        match self.link().ask_any_at_length(Duration::ZERO, &request).await? {
+            Response::SignatureAdded => Ok(()),
+            _ => ProtocolSnafu.fail(),
+        }
     }
 
     /// Changes the access list. Returns once no node serves a client by the list before; that takes up to 11 s if a node

@@ -31,7 +31,7 @@ impl Grant {
         permissions.sort();
         permissions.dedup();
         if permissions.contains(&Permission::Admin) {
-            permissions = vec![Permission::Admin];
+            permissions.retain(|held| matches!(held, Permission::Admin | Permission::Sign(_)));
         }
         Grant { permissions, until, budget: None }
     }
@@ -48,7 +48,7 @@ impl Grant {
 
     /// Returns true for a grant of everything.
     pub fn is_admin(&self) -> bool {
-        self.permissions[..] == [Permission::Admin]
+        self.permissions.first() == Some(&Permission::Admin)
     }
 
     /// Returns true if the grant has a permission, by itself or as a part of a wider one.

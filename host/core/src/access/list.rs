@@ -151,13 +151,34 @@ impl AccessList {
         Grant::new(held.flatten().cloned(), principal.until).with_budget(principal.budget)
     }
 
-    /// Returns true if some principal has other permissions in `next` than in this list, or none.
+    /// Returns true if a name takes signed components only.
+    pub fn demands_signature(&self, name: &Name) -> bool {
+        self.signed_names().any(|names| names.includes(&Pattern::of_name(name.as_str())))
+    }
+
+    fn signed_names(&self) -> impl Iterator<Item = &Pattern> {
+        self.roles.values().flatten().filter_map(|permission| match permission {
+            Permission::Sign(names) => Some(names),
+            _ => None,
+        })
+    }
+
+    /// Returns the principals that have a permission at the time `now`, with their keys.
+    pub fn holders(&self, permission: &Permission, now: Timestamp) -> Vec<(&Name, Caller)> {
+        let has = |grant: Grant| !grant.is_over(now) && grant.allows(permission);
+        let holders = self.principals.iter().filter(|(_, principal)| has(self.grant(principal)));
+        holders.map(|(name, principal)| (name, principal.key)).collect()
+    }
+
+    /// Returns true if `next` may forbid something that this list allows.
     pub fn is_narrowed_by(&self, next: &AccessList) -> bool {
         let is_same = |(name, before): (&Name, &Principal)| {
             let now = next.principals.get(name);
-            now.is_some_and(|now| now.key == before.key && next.grant(now) == self.grant(before))
+            now.is_some_and(|now| now == before && next.grant(now) == self.grant(before))
         };
         !self.principals.iter().all(is_same)
+            || self.reaches != next.reaches
+            || self.signed_names().ne(next.signed_names())
     }
 
     /// Returns true for a whole list, and false for a part that [`AccessList::only`] returns to a client that is no

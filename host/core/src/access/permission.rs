@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use snafu::{ResultExt, Snafu};
+use snafu::{ResultExt, Snafu, ensure};
 
 use crate::ids::{Name, NameError};
 use crate::key::{Pattern, PatternError};
@@ -13,12 +13,12 @@ use crate::key::{Pattern, PatternError};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Permission {
-    /// `admin`: everything, also change nodes, limits and the access list.
+    /// `admin`: everything but `sign`; also change nodes, limits and the access list.
     Admin,
     /// `observe`: see the state of nodes, and the figures of functions.
     Observe,
-    /// `join`: let a node into the cluster. The node may then do everything.
-    Join,
+    /// `join:KEY`: let one node into the cluster, whose public key has these hex digits. The node may then do everything.
+    Join(Pattern),
     /// `backup`: read everything that a backup has: all keys, changes, components, schedules and leases.
     Backup,
     /// `read:KEYS`: get, scan and watch keys, now and in the past.
@@ -31,6 +31,8 @@ pub enum Permission {
     Call { component: Pattern, function: Pattern },
     /// `deploy:NAMES`: upload components under these names, read their logs, and make schedules with these names.
     Deploy(Pattern),
+    /// `sign:NAMES`: sign components for these names. While a role has this permission, the names take no unsigned component.
+    Sign(Pattern),
 }
 
 /// The reasons for which a text is no [`Permission`].
@@ -38,11 +40,13 @@ pub enum Permission {
 pub enum PermissionError {
     #[snafu(display(
         "{text} is no permission: those are admin, observe, join, backup, read:KEYS, write:KEYS, \
-         call:COMPONENT:FUNCTION and deploy:NAMES, such as read:orders/* or call:shop:sell"
+         call:COMPONENT:FUNCTION, deploy:NAMES and sign:NAMES, such as read:orders/* or call:shop:sell"
     ))]
     Unknown { text: String },
     #[snafu(display("{source}"))]
     BadPattern { source: PatternError },
+    #[snafu(display("{text} is no public key of a node: that has 64 hexadecimal digits"))]
+    BadKey { text: String },
     /// Nothing has such a name.
     #[snafu(display("{source}"), context(false))]
     BadName { source: NameError },
@@ -60,6 +64,9 @@ impl Permission {
     /// Returns true if this permission allows everything that `other` does.
     pub fn includes(&self, other: &Permission) -> bool {
         match (self, other) {
+            (Permission::Sign(held), Permission::Sign(wanted)) => held.includes(wanted),
+            (_, Permission::Sign(_)) => false,
+            (Permission::Join(held), Permission::Join(wanted)) => held.includes(wanted),
             (Permission::Admin, _) | (Permission::Backup, Permission::Read(_)) => true,
             (Permission::Read(held), Permission::Read(wanted)) => held.includes(wanted),
             (Permission::Write(held), Permission::Write(wanted)) => held.includes(wanted),
@@ -83,6 +90,12 @@ fn read_names(text: &str) -> Result<Pattern, PermissionError> {
     Ok(names)
 }
 
+fn read_key(text: &str) -> Result<Pattern, PermissionError> {
+    let is_key = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    ensure!(is_key, BadKeySnafu { text });
+    read(&text.to_ascii_lowercase())
+}
+
 impl FromStr for Permission {
     type Err = PermissionError;
 
@@ -95,7 +108,8 @@ impl FromStr for Permission {
         Ok(match (kind, rest) {
             ("admin", None) => Permission::Admin,
             ("observe", None) => Permission::Observe,
-            ("join", None) => Permission::Join,
+            ("join", _) => Permission::Join(rest.map_or(Ok(Pattern::all()), read_key)?),
+            ("sign", _) => Permission::Sign(rest.map_or(Ok(Pattern::all()), read_names)?),
             ("backup", None) => Permission::Backup,
             ("read", _) => Permission::Read(pattern()?),
             ("write", _) => Permission::Write(pattern()?),
@@ -121,7 +135,8 @@ impl fmt::Display for Permission {
         let (kind, about) = match self {
             Permission::Admin => return f.write_str("admin"),
             Permission::Observe => return f.write_str("observe"),
-            Permission::Join => return f.write_str("join"),
+            Permission::Join(key) => ("join", key),
+            Permission::Sign(names) => ("sign", names),
             Permission::Backup => return f.write_str("backup"),
             Permission::Read(keys) => ("read", keys),
             Permission::Write(keys) => ("write", keys),

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::evaluate;
-use crate::apply::reads;
 use crate::apply::writer::Writer;
+use crate::apply::{quotas, reads};
 use crate::change::Cause;
 use crate::codec::encode;
 use crate::function::{Call, CallEnd, CallEndKind, CallReport, CallResult, Functions};
@@ -52,6 +52,9 @@ pub fn run<S: State>(
     let called = ended.map(|ended| CallReport { component, ended, fuel, log, scheduled: None });
     if !matches!(end, CallEnd::Returned(_)) {
         return Ok(Effect::Answer { outcome: Outcome::of_call(end, revision, fuel, 0), called });
+    }
+    if let Some(refusal) = quotas::check(state, context, writes.iter())? {
+        return Ok(refusal.into());
     }
     let mut writer = Writer::begin(state);
     for write in &writes {

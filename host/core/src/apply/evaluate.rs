@@ -7,7 +7,7 @@ use crate::apply::context::Context;
 use crate::apply::guard::GuardedView;
 use crate::apply::reach::call_within_reach;
 use crate::function::{Call, CallInput, CallResult, Functions};
-use crate::ids::{ComponentHash, ComponentRef, Revision};
+use crate::ids::{ComponentHash, ComponentId, ComponentRef, Revision};
 use crate::key::Key;
 use crate::refusal::Refusal;
 use crate::two_phase::Locks;
@@ -38,6 +38,7 @@ pub(crate) fn evaluate(
         time,
         seed,
         caller,
+        principal: call.component.principal(),
         profile,
     };
     if locks.is_free() {
@@ -58,11 +59,11 @@ pub fn resolve(
     component: &ComponentRef,
     key: &Key,
 ) -> Result<Option<ComponentHash>, HostError> {
-    match component {
-        ComponentRef::Name(name) | ComponentRef::Confined { name, .. } => {
+    match component.id() {
+        ComponentId::Name(name) => {
             Ok(view.components().alias(name)?.map(|alias| alias.of(name, key)))
         }
         // One that was removed may still be compiled here, and not elsewhere.
-        ComponentRef::Hash(hash) => Ok(view.components().has_component(hash)?.then_some(*hash)),
+        ComponentId::Hash(hash) => Ok(view.components().has_component(&hash)?.then_some(hash)),
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
-use crate::apply::reads;
+use crate::apply::{quotas, reads};
 use crate::ids::Version;
 use crate::key::Key;
 use crate::limits::RESULTS_BYTES_MAX;
@@ -52,6 +52,9 @@ pub fn prepare<S: State>(
     let prepare_id = state.header().last_prepare_id + 1;
     let effect = vote(state, part, prepare_id)?;
     if matches!(effect, Effect::Answer { outcome: Outcome::Prepared(_), .. }) {
+        if let Some(refusal) = quotas::check_prepare(state, context, part)? {
+            return Ok(refusal.into());
+        }
         state.resident_mut().locks.prepare(*txn, PendingPrepare { prepare_id, part: part.clone() });
         let mut header = state.header();
         (header.last_prepare_id, header.prepared) = (prepare_id, header.prepared + 1);

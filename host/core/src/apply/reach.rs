@@ -17,7 +17,7 @@ pub fn call_within_reach(
     input: &CallInput<'_>,
     named: &ComponentRef,
 ) -> Result<CallResult, HostError> {
-    let ComponentRef::Confined { keys, .. } = named else { return functions.call(view, input) };
+    let Some(keys) = named.reach() else { return functions.call(view, input) };
     let within = ReachView { view, keys, beyond: RefCell::default() };
     let mut called = functions.call(&within, input)?;
     let written = called.writes.iter().map(|write| Pattern::of_key(write.key()));

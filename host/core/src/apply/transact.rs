@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::writer::{Writer, operate};
-use crate::apply::{guard, reads};
+use crate::apply::{guard, quotas, reads};
 use crate::change::Cause;
 use crate::codec::encode;
 use crate::ids::{Caller, LeaseId, ShardId, Timestamp};
@@ -47,6 +47,9 @@ pub fn run<S: State>(
     let Resident { leases, locks, .. } = state.resident();
     let refused = check_leases(leases, context.shard, locks.leases(), operations).err();
     if let Some(refusal) = refused.or(check_results(state, operations)?) {
+        return Ok(refusal.into());
+    }
+    if let Some(refusal) = quotas::check(state, context, quotas::writes_of(operations))? {
         return Ok(refusal.into());
     }
     let mut writer = Writer::begin(state);

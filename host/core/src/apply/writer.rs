@@ -1,7 +1,7 @@
 //! [`Writer`]: all writes of one entry, at one new revision.
 //!
 //! Promises that all writes of one entry have one revision, that an entry which changes nothing leaves the
-//! revision as it was, and that the key count, leases, tombstones, the change log and the digest follow every
+//! revision as it was, and that the key count, quotas, leases, tombstones, the change log and the digest follow every
 //! write. The rule for versions is [`Record::written`]. Leaves out conditions: the caller has checked them.
 
 use bytes::Bytes;
@@ -127,6 +127,8 @@ impl<'a, S: State> Writer<'a, S> {
             let value = after.value.filter(|_| is_new);
             changes.add(key, before.as_ref(), Some(Image { value, ..after }));
         }
+        let value_before = before.as_ref().map(|before| &before.value);
+        self.state.resident_mut().quotas.note(key, value_before, Some(&record.value));
         self.state.set(key, record)?;
         if before.is_none() {
             self.header.keys += 1;
@@ -144,6 +146,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.state.remove(key)?;
         self.header.keys -= 1;
         let resident = self.state.resident_mut();
+        resident.quotas.note(key, Some(&before.value), None);
         resident.tombstones.bury(key, self.revision);
         resident.leases.detach(before.lease, key);
         self.changed = true;

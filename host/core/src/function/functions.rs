@@ -11,7 +11,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::function::fault::{CAUSE, GuestFault};
-use crate::ids::{Caller, ComponentHash, Fuel, ProfileId, Revision, ShardId, Timestamp};
+use crate::ids::{
+    Caller, CallerPrincipal, ComponentHash, Fuel, ProfileId, Revision, ShardId, Timestamp,
+};
 use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
 use crate::transaction::WriteOp;
@@ -35,6 +37,8 @@ pub struct CallInput<'a> {
     pub seed: u64,
     /// The client that sent the request.
     pub caller: Caller,
+    /// The caller's name and roles; `None` if no access list has the caller.
+    pub principal: Option<&'a CallerPrincipal>,
     /// The settings with which the function runs.
     pub profile: ProfileId,
 }

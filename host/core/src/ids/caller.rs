@@ -7,11 +7,20 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::hex::hex;
+use crate::ids::name::Name;
 
 /// The client that sent a request: the ed25519 public key of the connection; all zero inside the
 /// process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Caller([u8; 32]);
+
+/// A caller as the access list knows it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CallerPrincipal {
+    pub name: Name,
+    /// In order, each once.
+    pub roles: Vec<Name>,
+}
 
 impl Caller {
     /// The program that embeds a node: there is no connection.

@@ -74,6 +74,16 @@ impl Pattern {
         &self.begin
     }
 
+    /// Returns the pattern of all that begins as this pattern does.
+    pub fn to_prefix(&self) -> Pattern {
+        Pattern { begin: self.begin.clone(), is_prefix: true }
+    }
+
+    /// Returns the range of all keys that begin as this pattern does.
+    pub fn prefix_range(&self) -> KeyRange {
+        KeyRange::prefix(self.begin.clone())
+    }
+
     /// Returns true for the pattern of all keys and names.
     pub fn is_all(&self) -> bool {
         self.is_prefix && self.begin.is_empty()

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::function::Call;
 use crate::ids::{Caller, ComponentHash, Name, ProfileId, RequestId, Revision, Timestamp, TxnId};
-use crate::key::Key;
+use crate::key::{Key, Pattern};
 use crate::protocol::outcome::Outcome;
-use crate::state::{LeaseImage, NewSchedule, Retention, Schedule};
+use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule};
 use crate::transaction::Transact;
 use crate::two_phase::{Decide, Decision, Finish, FinishWithoutTime, Prepare};
 use crate::view::Record;
@@ -87,8 +87,8 @@ pub enum Command {
     Conclude(Box<Outcome>),
     /// Forgets decisions that every shard has applied. Proposed by nodes.
     Forget(Vec<TxnId>),
-    /// Does nothing besides its stamp: everything that is due expires, and the first schedule that is due
-    /// runs. Proposed by the leader itself.
+    /// Does nothing besides its stamp: everything that is due expires, a new quota counts some keys, and the
+    /// first schedule that is due runs. Proposed by the leader itself.
     Tick,
     /// Changes the profile of the shard's functions. Proposed by the leader, once every replica
     /// said that it knows the profile.
@@ -108,6 +108,13 @@ pub enum Command {
     Finish(Finish),
     /// Adds a part of a backup to a shard that serves nobody yet.
     Restore(Box<RestoredPart>),
+    /// Bounds the data under a prefix. Needs protocol version 2.
+    SetQuota {
+        /// The keys: all that begin as the pattern does.
+        prefix: Pattern,
+        /// The limit of all shards together; `None` removes the quota.
+        limit: Option<QuotaLimit>,
+    },
 }
 
 impl Command {
@@ -115,7 +122,7 @@ impl Command {
     pub fn is_for_clients(&self) -> bool {
         match self {
             Command::OpenSession | Command::Transact(_) => true,
-            Command::Call(_) | Command::Upload(_) => true,
+            Command::Call(_) | Command::Upload(_) | Command::SetQuota { .. } => true,
             Command::UploadPart(_) | Command::FinishUpload { .. } => true,
             Command::Point { .. } | Command::RemoveName { .. } | Command::Canary { .. } => true,
             Command::Schedule(_) | Command::Unschedule { .. } | Command::Retain(_) => true,
@@ -164,6 +171,7 @@ impl fmt::Display for Command {
             Command::Verify => "hash the state",
             Command::Resume { .. } => "go on after a gap without service",
             Command::Retain(_) => "change the retention of changes",
+            Command::SetQuota { .. } => "set or remove a quota",
             Command::Restore(_) => "restore a part of a backup",
         })
     }

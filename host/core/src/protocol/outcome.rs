@@ -105,6 +105,8 @@ pub enum Outcome {
     Retained,
     /// The shard has the part of the backup.
     Restored,
+    /// The quota has the limit, or is gone.
+    QuotaSet,
 }
 
 impl Outcome {

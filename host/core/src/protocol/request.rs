@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::AccessChange;
+use crate::access::{AccessChange, AuditKind, Signature};
 use crate::function::Call;
 use crate::ids::{
     ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision, ShardId,
@@ -139,6 +139,12 @@ pub enum Request {
     Usage,
     /// Get the figures of this node, for monitoring.
     Metrics,
+    /// List the quotas of a shard, with their use. Leader of `shard` only.
+    Quotas { shard: ShardId },
+    /// Keep a publisher's signature of a component. Any node.
+    AddSignature { name: Name, signature: Box<Signature> },
+    /// Read a page of the audit log: events with a higher number than `after`. Any node.
+    Audit { kind: AuditKind, after: u64 },
 }
 
 /// A moment in the past of a shard.

@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::access::{AccessList, Permission};
+use crate::access::{AccessList, AuditEvent, Permission};
 use crate::function::{CallNote, FunctionStatistics, Manifest};
 use crate::ids::{LogIndex, Name, NodeId, Revision, TxnId, Version};
 use crate::key::Key;
@@ -20,7 +20,7 @@ use crate::protocol::metrics::NodeMetrics;
 use crate::protocol::outcome::Outcome;
 use crate::protocol::page::{ChangesPage, Page};
 use crate::refusal::Refusal;
-use crate::state::{ChangeLogStatus, Schedule, Verification};
+use crate::state::{ChangeLogStatus, Quota, Schedule, Verification};
 use crate::transaction::WriteOp;
 use crate::view::{Alias, Record};
 
@@ -107,6 +107,12 @@ pub enum Response {
     Usage(Vec<ClientUsage>),
     /// To `Metrics`.
     Metrics(Box<NodeMetrics>),
+    /// To `Quotas`: in order of prefixes.
+    Quotas(Vec<Quota>),
+    /// To `AddSignature`.
+    SignatureAdded,
+    /// To `Audit`: events with their numbers, the oldest first.
+    Audit(Vec<(u64, AuditEvent)>),
 }
 
 /// A call of the past that was made again, without effect.
@@ -195,6 +201,14 @@ pub enum ErrorReply {
     OverBudget { wait_ms: u64 },
     /// The client has no permission any more.
     NoPermission,
+    /// The name takes signed components only, and the component has no good signature.
+    Unsigned {
+        name: Name,
+        /// The principals whose signature would do.
+        publishers: Vec<Name>,
+    },
+    /// The client's permission to join has let a node in already.
+    JoinUsed,
 }
 
 impl fmt::Display for ErrorReply {
@@ -234,6 +248,16 @@ impl fmt::Display for ErrorReply {
                     f,
                     "access denied: this key has no permission any more, ask an administrator"
                 )
+            }
+            Self::Unsigned { name, publishers } if publishers.is_empty() => {
+                write!(f, "no principal has the permission sign:{name}: ask an administrator")
+            }
+            Self::Unsigned { name, publishers } => {
+                let by = publishers.iter().map(Name::as_str).collect::<Vec<_>>().join(" or ");
+                write!(f, "{name} takes only components that {by} has signed: see `aspen sign`")
+            }
+            Self::JoinUsed => {
+                write!(f, "this ticket has let a node in already: `aspen access invite` makes one")
             }
             Self::OverBudget { wait_ms } => {
                 write!(f, "this client has used its budget: ask again in {wait_ms} ms")

@@ -2,7 +2,7 @@
 //!
 //! Promises that two states with equal hashes hold the same keys with the same records, the same aliases and
 //! components, sessions with their outcomes, leases, tombstones, locks, schedules, uploads with their parts,
-//! the extent of the change log, and numbers, but for a collision of SHA-256. The hash does not depend on the
+//! the extent of the change log, quotas, and numbers, but for a collision of SHA-256. The hash does not depend on the
 //! implementation of the state, nor on how often the state was stored and loaded.
 //!
 //! A digest ([`crate::digest::Digest`]) costs nothing and covers what was computed; this hash covers what is
@@ -81,6 +81,7 @@ enum Part {
     Header = 13,
     Upload = 14,
     ChangeLog = 15,
+    Quota = 16,
 }
 
 /// Hashes a state. `goes_on` gets the number of keys so far; the result is `None` if `goes_on`
@@ -151,8 +152,16 @@ impl Parts {
     }
 
     fn resident(&mut self, resident: &Resident) {
-        let Resident { sessions, leases, tombstones, locks, schedules, uploads, change_log } =
-            resident;
+        let Resident {
+            sessions,
+            leases,
+            tombstones,
+            locks,
+            schedules,
+            uploads,
+            change_log,
+            quotas,
+        } = resident;
         for (image, outcomes) in sessions.all() {
             self.add(Part::Session, &[&encode(&image)]);
             for (sequence, outcome) in outcomes {
@@ -184,5 +193,6 @@ impl Parts {
         if change_log != encode(&ChangeLog::off()) {
             self.add(Part::ChangeLog, &[&change_log]);
         }
+        quotas.iter().for_each(|quota| self.add(Part::Quota, &[&encode(quota)]));
     }
 }

@@ -48,6 +48,8 @@ impl Model {
         let attached = self.records.iter().map(|(key, record)| (record.lease, key.clone()));
         self.resident.leases.check(attached.filter(|(lease, _)| *lease != LeaseId::NONE));
         assert_eq!(self.records.len() as u64, self.header.keys);
+        let miscounted = self.resident.quotas.first_miscounted(self, &|| true);
+        assert!(matches!(miscounted, Ok(None)), "{miscounted:?}");
         let parts: BTreeSet<_> = self.resident.uploads.parts().collect();
         let components = self.header.components as usize + parts.len();
         assert_eq!(self.components.len(), components);

@@ -1,11 +1,14 @@
 //! [`Resident`]: the parts of a shard's state that are in memory as a whole.
 //!
-//! Seven parts: sessions, leases, tombstones, locks, schedules, uploads, the extent of the change log. Each collects
-//! its changes; [`Resident::take_changes`] gives them to the owner, who stores them with the batch.
+//! Eight parts: sessions, leases, tombstones, locks, schedules, uploads, the extent of the change log, quotas. Each
+//! collects its changes; [`Resident::take_changes`] gives them to the owner, who stores them with the batch.
+
+use bytes::Bytes;
 
 use crate::ids::{Revision, Timestamp};
 use crate::state::change_log::ChangeLog;
 use crate::state::lease::{LeaseChange, Leases};
+use crate::state::quota::{Quota, Quotas};
 use crate::state::schedule::{ScheduleChange, Schedules};
 use crate::state::session::{SessionChange, Sessions};
 use crate::state::tombstone::{TombstoneChange, Tombstones};
@@ -29,6 +32,8 @@ pub struct Resident {
     pub uploads: Uploads,
     /// Which change sets are kept.
     pub change_log: ChangeLog,
+    /// Bounds on the data under prefixes.
+    pub quotas: Quotas,
 }
 
 /// The changes of all parts, to be stored with the batch.
@@ -44,6 +49,7 @@ pub struct ResidentChanges {
     pub uploads: Vec<UploadChange>,
     /// `None`: as before.
     pub change_log: Option<ChangeLog>,
+    pub quotas: Vec<(Bytes, Option<Quota>)>,
 }
 
 impl Resident {
@@ -58,15 +64,17 @@ impl Resident {
             schedules: self.schedules.take_changes(),
             uploads: self.uploads.take_changes(),
             change_log: self.change_log.take_change(),
+            quotas: self.quotas.take_changes(),
         }
     }
 
     /// Returns the entry time from which on a [`crate::protocol::Command::Tick`] has something to
     /// do.
     pub fn next_due(&self) -> Option<Timestamp> {
-        let Resident { leases, schedules, uploads, change_log, .. } = self;
+        let Resident { leases, schedules, uploads, change_log, quotas, .. } = self;
         let due = [leases.next_due(), schedules.next_due(), uploads.next_due()];
-        let due = due.into_iter().chain([change_log.next_due()]);
+        let count = quotas.first_uncounted().map(|_| Timestamp::default());
+        let due = due.into_iter().chain([change_log.next_due(), count]);
         due.flatten().min()
     }
 }

@@ -98,6 +98,11 @@ impl Locks {
         self.leases
     }
 
+    /// Returns the number of locked keys, and the bytes of all prepares.
+    pub fn size(&self) -> (u64, u64) {
+        (self.keys.len() as u64, self.bytes as u64)
+    }
+
     /// True if one more prepare of this size fits.
     pub fn has_room_for(&self, part: &Transact) -> bool {
         self.prepared.len() < PREPARED_MAX && self.bytes + part.bytes() <= PREPARED_BYTES_MAX

@@ -1,10 +1,14 @@
 //! Permissions: each kind of request with exactly the permissions that it needs, patterns, and changes of the access list.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "a test fails by a panic, also in its helper functions"
+)]
 
 use std::collections::BTreeSet;
 
-use aspen_core::access::{AccessChange, Grant, Permission};
+use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
 use aspen_core::authorize::{LeaseUse, authorize, leases_of, shown};
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::function::{Call, CallEndKind, CallNote};
@@ -23,6 +27,9 @@ use aspen_core::transaction::{Expectation, Expiry, Operation, Read, Transact, Wr
 use proptest::prelude::*;
 
 mod list;
+mod quotas;
+#[path = "../shard/mod.rs"]
+mod shard;
 
 const SHARD: ShardId = ShardId::new(0);
 
@@ -108,6 +115,7 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
         (write(Command::Schedule(schedule)), vec!["deploy:nightly", "call:shop:sell"]),
         (write(Command::Unschedule { name: name("nightly") }), vec!["deploy:nightly"]),
         (write(Command::Retain(Retention { ms: 1, bytes: 1 })), vec!["admin"]),
+        (write(Command::SetQuota { prefix: Pattern::all(), limit: None }), vec!["admin"]),
         (write(Command::Tick), vec!["admin"]),
         (write(Command::Verify), vec!["admin"]),
         (write(Command::SwitchProfile(ProfileId::FIRST)), vec!["admin"]),
@@ -118,14 +126,19 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
     ]
 }
 
-/// Requests about nodes, each with the permissions that it needs.
+/// Requests about nodes, quotas and signatures, each with the permissions that it needs.
 fn about_nodes() -> Vec<(Request, Vec<&'static str>)> {
+    let signature =
+        Box::new(Signature { component: hash(), publisher: caller(1), bytes: "s".into() });
     vec![
         (Request::Cluster, vec![]),
         (Request::Status, vec!["observe"]),
         (Request::Disk, vec!["observe"]),
         (Request::Usage, vec!["observe"]),
         (Request::Metrics, vec!["observe"]),
+        (Request::Quotas { shard: SHARD }, vec![]),
+        (Request::AddSignature { name: name("shop"), signature }, vec!["deploy:shop"]),
+        (Request::Audit { kind: AuditKind::Change, after: 0 }, vec!["admin"]),
     ]
 }
 
@@ -228,8 +241,11 @@ fn each_request_needs_its_permissions_and_no_other() {
             assert_eq!(authorize(&grant(&all), &request), Ok(()), "{all:?} {request:?}");
         }
     }
-    let last = kind(&Request::Metrics);
-    assert!((0..=last).eq(kinds), "a kind of request is not in the table");
+    // Without its fields a kind that exists ends too early; any other number is no kind.
+    let exists = |kind: &u8| {
+        postcard::from_bytes::<Request>(&[*kind]) != Err(postcard::Error::SerdeDeCustom)
+    };
+    assert!((0..128).filter(exists).eq(kinds), "a kind of request is not in the table");
 }
 
 #[test]
@@ -254,10 +270,13 @@ fn permission_is_read_as_it_is_printed() {
     check("call:shop-*:sell", "call:shop-*:sell");
     check("call:*:sell", "call:*:sell");
     check("call", "call");
+    check("sign:shop*", "sign:shop*");
+    check(&format!("join:{}", "AB".repeat(32)), &format!("join:{}", "ab".repeat(32)));
     let refused = |text: &str, want: &str| {
         let error = text.parse::<Permission>().unwrap_err().to_string();
         assert!(error.contains(want), "{text}: {error}");
     };
+    refused("join:n4", "64 hexadecimal digits");
     refused("admin:x", "is no permission");
     refused("eat", "read:orders/*");
     refused("read:", "a pattern is empty");

@@ -1,11 +1,15 @@
 //! Golden vectors of permissions: the access list, its changes, and refusals.
 
-use aspen_core::access::{AccessChange, AccessEvent, AccessList};
+use aspen_core::access::{AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Signature};
 use aspen_core::function::{GuestFault, Histogram};
-use aspen_core::ids::{Caller, ComponentRef, Name, NodeId, Timestamp};
-use aspen_core::protocol::{
-    ClientUsage, ErrorReply, Request, RequestKind, RequestMetrics, Response,
+use aspen_core::ids::{
+    Caller, CallerPrincipal, ComponentHash, ComponentRef, Name, NodeId, ShardId, Timestamp,
 };
+use aspen_core::protocol::{
+    ClientUsage, Command, ErrorReply, Outcome, Request, RequestKind, RequestMetrics, Response,
+};
+use aspen_core::refusal::{QuotaUnit, Refusal};
+use aspen_core::state::{Amount, Quota, QuotaLimit};
 
 use super::check;
 
@@ -62,4 +66,46 @@ fn access_is_pinned() {
         "01000c066261636b7570",
     );
     check(Response::Error(ErrorReply::NoPermission), "01000e");
+}
+
+#[test]
+fn quotas_signatures_and_audit_are_pinned() {
+    let (name, key) = (|| Name::new("n").unwrap(), "07".repeat(32));
+    let prefix = || "a*".parse().unwrap();
+    let limit = QuotaLimit { keys: Some(300), bytes: None };
+    check(Command::SetQuota { prefix: prefix(), limit: Some(limit) }, "011702612a0101ac0200");
+    check(Outcome::QuotaSet, "0114");
+    check(Request::Quotas { shard: ShardId::new(3) }, "012303");
+    let quota = Quota {
+        prefix: prefix(),
+        limit,
+        used: Amount { keys: 1, bytes: 2 },
+        cursor: Some("ab".into()),
+    };
+    check(Response::Quotas(vec![quota]), "011f0102612a01ac0200010201026162");
+    let over = Refusal::OverQuota {
+        prefix: Box::new(prefix()),
+        unit: QuotaUnit::Bytes,
+        limit: 8,
+        share: 2,
+    };
+    check(over, "012602612a010802");
+    let (component, publisher) = (ComponentHash::new([7; 32]), Caller::new([7; 32]));
+    let signature = Box::new(Signature { component, publisher, bytes: "s".into() });
+    check(Request::AddSignature { name: name(), signature }, &format!("0124016e{key}{key}0173"));
+    assert_eq!(Signature::message(&name(), component), format!("aspen component 1 n {key}"));
+    check(ErrorReply::Unsigned { name: name(), publishers: vec![name()] }, "010f016e01016e");
+    check(Request::Audit { kind: AuditKind::Stranger, after: 300 }, "012502ac02");
+    let (time, node, from) = (Timestamp::new(300), NodeId::new(2), Some("f".into()));
+    let event = AuditEvent { time, node, by: "b".into(), from, what: "w".into(), count: 3 };
+    check(Response::Audit(vec![(9, event)]), "01210109ac02020162010166017703");
+    let principal = || Some(CallerPrincipal { name: name(), roles: vec![name()] });
+    check(
+        ComponentRef::Name(name()).stamped(Some(vec![prefix()]), principal()),
+        "0103016e010102612a016e01016e",
+    );
+    check(
+        ComponentRef::Hash(component).stamped(None, principal()),
+        &format!("0104{key}016e01016e"),
+    );
 }

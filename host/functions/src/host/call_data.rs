@@ -6,7 +6,7 @@
 use std::ptr::NonNull;
 
 use aspen_core::function::{CAUSE, CallInput, GuestFault};
-use aspen_core::ids::{Caller, Revision, ShardId};
+use aspen_core::ids::{Caller, CallerPrincipal, Revision, ShardId};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use aspen_core::view::View;
@@ -43,6 +43,7 @@ pub(crate) struct CallData {
     /// The source of chance, from the entry.
     pub seed: u64,
     pub caller: Caller,
+    pub principal: Option<CallerPrincipal>,
     pub log: Vec<String>,
     /// The limits of memory and tables.
     pub growth: Growth,
@@ -66,6 +67,7 @@ impl CallData {
             time_ms: input.time.get(),
             seed: input.seed,
             caller: input.caller,
+            principal: input.principal.cloned(),
             log: vec![],
             growth: Growth::new(limits),
         }

@@ -16,7 +16,7 @@ use super::call_stop::CallStop;
 use super::scan;
 use crate::interface::{CONTEXT, STORE, TYPES};
 use crate::profile::limits::KEYS_ASKED_MAX;
-use crate::profile::prices::{BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL};
+use crate::profile::prices::{BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, VALUE_FUEL};
 
 /// Returns a linker with all of these functions.
 pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
@@ -45,6 +45,8 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
         charge(&mut ctx, HOST_CALL_FUEL, 32)?;
         Ok((ctx.data().caller.as_bytes().to_vec(),))
     })?;
+    context.func_wrap("principal", principal)?;
+    context.func_wrap("roles", roles)?;
     context.func_wrap("log", log)?;
     linker.instance(TYPES)?;
     Ok(linker)
@@ -174,6 +176,20 @@ fn delete(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(bool,
     let key = key(&mut ctx, &name)?;
     let (view, overlay) = ctx.data_mut().parts();
     Ok((overlay.delete(view, key)?,))
+}
+
+fn principal(mut ctx: Ctx<'_>, (): ()) -> wasmtime::Result<(Option<String>,)> {
+    let name = ctx.data().principal.as_ref().map(|principal| principal.name.to_string());
+    charge(&mut ctx, HOST_CALL_FUEL, name.as_ref().map_or(0, String::len))?;
+    Ok((name,))
+}
+
+fn roles(mut ctx: Ctx<'_>, (): ()) -> wasmtime::Result<(Vec<String>,)> {
+    let roles = ctx.data().principal.iter().flat_map(|principal| &principal.roles);
+    let roles: Vec<String> = roles.map(ToString::to_string).collect();
+    let fuel = HOST_CALL_FUEL + VALUE_FUEL * roles.len() as u64;
+    charge(&mut ctx, fuel, roles.iter().map(String::len).sum())?;
+    Ok((roles,))
 }
 
 fn log(mut ctx: Ctx<'_>, (line,): (WasmStr,)) -> wasmtime::Result<()> {

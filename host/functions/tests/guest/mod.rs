@@ -121,6 +121,7 @@ impl Shard {
             time: Timestamp::new(1_000),
             seed: 42,
             caller: Caller::LOCAL,
+            principal: None,
             profile: aspen_core::ids::ProfileId::FIRST,
         };
         // Model is Sync; `dyn View` is not known to be.

@@ -1,14 +1,15 @@
-//! Letting peers in: handshake, hello, admission, and then `serve`.
+//! Letting peers in: handshake, admission, hello, and then `serve`.
 //!
 //! Promises a peer that is not admitted yet no more than one small window, one hello and a few
 //! seconds. Connections of nodes and of clients are counted apart, so that neither can use up the
-//! places of the other.
+//! places of the other. A stranger is turned away as soon as its key is known, and a sender that cannot answer
+//! at its address gets at most half of the places for handshakes.
 
 use std::sync::Arc;
 
 use iroh::{
     Endpoint,
-    endpoint::{Connection, Incoming, RecvStream, SendStream, VarInt},
+    endpoint::{Connection, Incoming, IncomingAddr, RecvStream, SendStream, VarInt},
 };
 use snafu::{OptionExt, ensure};
 use tokio_real::{
@@ -28,7 +29,7 @@ use crate::limits::{
     NODE_CONNECTIONS_MAX, REASON_BYTES_MAX, RECEIVE_WINDOW_BYTES,
 };
 use crate::peer::PeerId;
-use crate::transport::{Handler, Purpose};
+use crate::transport::{Handler, Origin, Purpose};
 
 /// Free places.
 #[derive(Debug)]
@@ -47,6 +48,12 @@ pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>) {
     let mut connections = JoinSet::new();
     while let Some(incoming) = endpoint.accept().await {
         while connections.try_join_next().is_some() {}
+        let is_crowded = places.handshakes.available_permits() <= HANDSHAKES_MAX / 2;
+        if is_crowded && !incoming.remote_addr_validated() {
+            // Address validation, RFC 9000, section 8.1.2. It fails only for an address that is validated.
+            let _ = incoming.retry();
+            continue;
+        }
         let place = places.handshakes.clone().try_acquire_owned();
         match (handler.get(), place) {
             (Some(handler), Ok(place)) => {
@@ -66,13 +73,17 @@ async fn connection(
     places: Arc<Places>,
     handshake: OwnedSemaphorePermit,
 ) {
+    let ip = match incoming.remote_addr() {
+        IncomingAddr::Ip(socket) => Some(socket.ip().to_canonical()),
+        _ => None,
+    };
     let Ok(connecting) = incoming.accept() else {
         return;
     };
     let Ok(Ok(connection)) = timeout(HELLO_TIMEOUT, connecting).await else {
         return;
     };
-    let from = PeerId::from_bytes(*connection.remote_id().as_bytes());
+    let from = Origin { id: PeerId::from_bytes(*connection.remote_id().as_bytes()), ip };
     let mut streams = None;
     let admission = admit(&connection, &mut streams, from, &*handler, &places);
     let admission = timeout(HELLO_TIMEOUT, admission).await;
@@ -86,7 +97,7 @@ async fn connection(
             let no_hello = || Rejection(CloseCode::Busy, "no hello".to_owned());
             let turned = admission.ok().and_then(Result::err).unwrap_or_else(no_hello);
             let Rejection(code, reason) = turned;
-            debug!(%from, ?code, reason, "connection turned away");
+            debug!(from = %from.id, ?code, reason, "connection turned away");
             connection.close(code.to_varint(), shorten(&reason).as_bytes());
             // Only now: a stream that ends before its connection does not say why.
             drop(streams);
@@ -94,20 +105,26 @@ async fn connection(
     }
 }
 
-/// Reads the hello, asks the handler, finds a place and welcomes the peer. The streams stay with the
+/// Asks the handler, reads the hello, finds a place and welcomes the peer. The streams stay with the
 /// caller for every result.
 async fn admit(
     connection: &Connection,
     streams: &mut Option<(SendStream, RecvStream)>,
-    from: PeerId,
+    from: Origin,
     handler: &dyn Handler,
     places: &Places,
 ) -> Result<(Purpose, FrameDecoder, OwnedSemaphorePermit), Rejection> {
+    let is_client = connection.alpn() == Purpose::Client.alpn();
+    let ask =
+        |purpose| handler.admit(from, purpose).map_err(|why| Rejection(CloseCode::Refused, why));
+    ask(if is_client { Purpose::Client } else { Purpose::Raft })?;
     let accepted = connection.accept_bi().await.map_err(|_| Rejection::gone())?;
     let (send, recv) = streams.insert(accepted);
     let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX);
     let purpose = read_hello(recv, &mut decoder, connection.alpn()).await?;
-    handler.admit(from, purpose).map_err(|reason| Rejection(CloseCode::Refused, reason))?;
+    if purpose == Purpose::Snapshot {
+        ask(purpose)?;
+    }
     let place = places.of(purpose).clone().try_acquire_owned();
     let place = place.map_err(|_| Rejection(CloseCode::Busy, "too many connections".to_owned()))?;
     connection.set_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES));

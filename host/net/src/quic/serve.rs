@@ -24,8 +24,7 @@ use super::{
 use crate::error::Unanswered;
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
 use crate::limits::{BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX};
-use crate::peer::PeerId;
-use crate::transport::{Handler, Purpose};
+use crate::transport::{Handler, Origin, Purpose};
 
 /// A stream whose dialling end is admitted.
 #[derive(Debug)]
@@ -38,7 +37,7 @@ pub(super) struct Stream {
 
 /// The state that all requests of one stream share.
 struct StreamState {
-    from: PeerId,
+    from: Origin,
     purpose: Purpose,
     handler: Arc<dyn Handler>,
     outbox: Outbox,
@@ -61,7 +60,7 @@ struct CloseOnDrop(Connection);
 pub(super) async fn run(
     connection: Connection,
     stream: Stream,
-    from: PeerId,
+    from: Origin,
     handler: Arc<dyn Handler>,
 ) {
     let connection = CloseOnDrop(connection);
@@ -78,7 +77,7 @@ pub(super) async fn run(
     let writing = stream_state.clone();
     writer.spawn(async move { writing.outbox.write_to(&mut send, |_| {}).await });
     let mut answers = JoinSet::new();
-    let mut dismissed = stream_state.handler.dismissed(from, purpose);
+    let mut dismissed = stream_state.handler.dismissed(from.id, purpose);
     // A reader that waits for a place does not see the connection end: look at that too.
     let end = select! {
         biased;
@@ -96,7 +95,7 @@ pub(super) async fn run(
         ServeEnd::Dismissed => (CloseCode::Dismissed, "connect again".to_owned()),
         ServeEnd::Lost => (CloseCode::Closing, String::new()),
     };
-    debug!(%from, ?purpose, ?code, reason, "connection ends");
+    debug!(from = %from.id, ?purpose, ?code, reason, "connection ends");
     connection.0.close(code.to_varint(), reason.as_bytes());
     writer.shutdown().await;
     answers.shutdown().await;

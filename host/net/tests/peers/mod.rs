@@ -10,7 +10,7 @@ use std::{
 };
 
 use aspen_net::{
-    BoxFuture, Handler, IrohConfig, IrohTransport, NetError, PeerAddr, PeerId, Purpose, Secret,
+    BoxFuture, Handler, IrohConfig, IrohTransport, NetError, Origin, PeerAddr, Purpose, Secret,
     Transport, limits::BODY_BYTES_MAX,
 };
 use bytes::Bytes;
@@ -49,7 +49,7 @@ impl Script {
 }
 
 impl Handler for Script {
-    fn admit(&self, _from: PeerId, purpose: Purpose) -> Result<(), String> {
+    fn admit(&self, _from: Origin, purpose: Purpose) -> Result<(), String> {
         match &self.refuse {
             Some((refused, reason)) if *refused == purpose => Err(reason.clone()),
             _ => {
@@ -59,7 +59,7 @@ impl Handler for Script {
         }
     }
 
-    fn handle(&self, _from: PeerId, _purpose: Purpose, body: Bytes) -> BoxFuture<Bytes> {
+    fn handle(&self, _from: Origin, _purpose: Purpose, body: Bytes) -> BoxFuture<Bytes> {
         let hanging = self.hanging.clone();
         Box::pin(async move {
             match &body[..] {

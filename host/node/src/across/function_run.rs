@@ -82,6 +82,7 @@ pub async fn run(
                 time,
                 seed,
                 caller,
+                principal: own.component.principal(),
                 profile: header.profile,
             };
             let begun = Instant::now();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use aspen_core::access::{ACCESS_KEY, AccessChange, AccessError, AccessList, Grant};
 use aspen_core::ids::{Caller, NodeId, ShardId, Timestamp};
-use aspen_core::protocol::{Consistency, ErrorReply, Response};
+use aspen_core::protocol::{ErrorReply, Response};
 use aspen_net::PeerId;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -21,14 +21,11 @@ use crate::authorization::copy::{is_settled, look_at_list};
 use crate::context::NodeContext;
 use crate::limits::{ACCESS_AGE_MARGIN, ACCESS_AGE_MAX, ASK_AGAIN, MAP_ASK_WAIT};
 use crate::placement::look_at_map;
-use crate::system::{self, stored};
+use crate::system;
 
 /// Returns the access list; to a client that is no administrator its own part.
 pub async fn list(node: &NodeContext, from: PeerId, grant: &Grant) -> Result<Response, ErrorReply> {
-    let unknown = || ErrorReply::Unavailable { reason: "the system group does not answer".into() };
-    let system = node.replica(ShardId::SYSTEM).ok_or_else(unknown)?;
-    system.ready(Consistency::Stale { max_age_ms: 0 }).await.map_err(|_| unknown())?;
-    let found = stored::<AccessList>(node, ACCESS_KEY).ok().flatten().ok_or_else(unknown)?;
+    let found = system::latest::<AccessList>(node, ACCESS_KEY).await?;
     let (epoch, mut list) = (found.epoch, found.value);
     if !grant.is_admin() {
         let own = list.find(Caller::new(*from.as_bytes())).cloned();

@@ -14,8 +14,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, Weak};
 
 use aspen_core::access::{AccessList, Grant, Principal};
-use aspen_core::ids::{Caller, Name};
-use aspen_core::key::Pattern;
+use aspen_core::ids::{Caller, CallerPrincipal, Name};
 use aspen_core::protocol::ClientUsage;
 use aspen_net::PeerId;
 use tokio::sync::watch;
@@ -46,7 +45,8 @@ impl Grants {
     /// The grants before there is a list: `clients` may do everything.
     pub fn new(clients: impl IntoIterator<Item = PeerId>) -> Grants {
         let by_key = clients.into_iter();
-        let by_key = by_key.map(|key| (key, Arc::new(KnownClient::new(Grant::admin())))).collect();
+        let by_key =
+            by_key.map(|key| (key, Arc::new(KnownClient::new(Grant::admin(), None)))).collect();
         let held = watch::Sender::new(HeldGrants { epoch: 0, by_key, list: AccessList::default() });
         Grants {
             held,
@@ -81,9 +81,9 @@ impl Grants {
         held.list.principals.iter().filter_map(counts).collect()
     }
 
-    /// Returns the keys that the functions of a component with this name may touch; `None`: every key.
-    pub fn reach(&self, name: &Name) -> Option<Vec<Pattern>> {
-        self.held.borrow().list.reach(name)
+    /// Reads the list.
+    pub fn read<T>(&self, read: impl FnOnce(&AccessList) -> T) -> T {
+        read(&self.held.borrow().list)
     }
 
     /// Takes a newer list.
@@ -94,16 +94,18 @@ impl Grants {
                 return false;
             }
             let (mut by_key, mut before) = (BTreeMap::new(), std::mem::take(&mut held.by_key));
-            for principal in list.principals.values() {
+            for (name, principal) in &list.principals {
                 let key = PeerId::from_bytes(*principal.key.as_bytes());
                 let grant = list.grant(principal);
+                let named =
+                    Some(CallerPrincipal { name: name.clone(), roles: principal.roles.clone() });
                 let grant = match before.remove(&key) {
-                    Some(same) if same.grant == grant => same,
+                    Some(same) if same.grant == grant && same.principal == named => same,
                     Some(other) => {
                         replaced.push(Arc::downgrade(&other));
-                        Arc::new(KnownClient::new(grant))
+                        Arc::new(KnownClient::new(grant, named))
                     }
-                    None => Arc::new(KnownClient::new(grant)),
+                    None => Arc::new(KnownClient::new(grant, named)),
                 };
                 by_key.insert(key, grant);
             }

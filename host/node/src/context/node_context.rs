@@ -21,6 +21,7 @@ use super::access::{Access, Members};
 use super::attempts::Attempts;
 use super::figures::RequestFigures;
 use super::opener::ReplicaOpener;
+use super::refusals::WaitingRefusals;
 use super::slot::ReplicaSlot;
 use crate::admission::AdmissionControl;
 use crate::clock::NodeClock;
@@ -45,6 +46,8 @@ pub struct NodeContext {
     stopping: AtomicBool,
     /// Calls are refused that use keys of another tag than that of their own key.
     checks_tags: AtomicBool,
+    has_newest_protocol: AtomicBool,
+    refusals: Arc<WaitingRefusals>,
     tasks: NodeTasks,
 }
 
@@ -61,6 +64,8 @@ impl NodeContext {
             leaving: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             checks_tags: AtomicBool::new(false),
+            has_newest_protocol: AtomicBool::new(false),
+            refusals: Arc::default(),
             tasks: NodeTasks::default(),
             opener,
         }
@@ -153,6 +158,16 @@ impl NodeContext {
     /// Returns the replicas that run here, that of the system group last.
     pub fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
         self.slots.values().filter_map(ReplicaSlot::replica)
+    }
+
+    /// Returns the memory that the cluster has the newest version of the protocol: see `protocol.rs`.
+    pub fn has_newest_protocol(&self) -> &AtomicBool {
+        &self.has_newest_protocol
+    }
+
+    /// Returns the refusals that are not in the audit log yet.
+    pub fn refusals(&self) -> &Arc<WaitingRefusals> {
+        &self.refusals
     }
 
     /// Returns this node's copy of the placement map.

@@ -28,6 +28,7 @@ use crate::context::NodeContext;
 use crate::functions::check::check;
 use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_AGAIN, PARTS_WAIT};
 use crate::peer::{CompileReply, ComponentSource, PeerReplica};
+use crate::protocol;
 use crate::replica::{Replica, failed};
 
 /// Compiles a component here, then on the other replicas of the shard.
@@ -39,7 +40,10 @@ pub async fn compile_everywhere(
 ) -> Result<(), ErrorReply> {
     let component = ComponentHash::of(&bytes);
     let begun = Instant::now();
-    check(node, bytes).await?;
+    check(node, bytes.clone()).await?;
+    if !protocol::is_newest(node) && aspen_functions::imports_newest_interface(&bytes) {
+        protocol::require_newest(node).await?;
+    }
     // Another machine may have more to do.
     let wait = COMPILE_AHEAD_WAIT + begun.elapsed();
     let ask = async |(member, (address, _)): (NodeId, (String, bool))| {

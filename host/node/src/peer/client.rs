@@ -81,6 +81,15 @@ impl PeerReplica {
         self.ask(Purpose::Raft, PeerMessage::Access { epoch }, MAP_ASK_WAIT).await.ok()
     }
 
+    /// Returns the newest version of the protocol that this node knows; `None` without an answer.
+    pub async fn protocol(&self) -> Option<u32> {
+        match self.ask(Purpose::Raft, PeerMessage::Protocol, MAP_ASK_WAIT).await {
+            // The first version does not know the question.
+            Err(AskError::Peer { source: PeerError::Malformed { .. } }) => Some(1),
+            answer => answer.ok(),
+        }
+    }
+
     /// Returns the profiles with which this node can run functions; `None` without an answer.
     pub async fn profiles(&self) -> Option<Vec<ProfileId>> {
         self.ask(Purpose::Raft, PeerMessage::Profiles, MAP_ASK_WAIT).await.ok()

@@ -72,6 +72,8 @@ pub enum PeerMessage {
     Access {
         epoch: u64,
     },
+    /// Asks for the newest version of the protocol that the node knows: the answer is a number.
+    Protocol,
 }
 
 /// The digests of a replica.

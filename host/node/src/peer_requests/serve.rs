@@ -21,6 +21,7 @@ use crate::peer::{
     ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage, ReadIndex, parse_address,
 };
 use crate::placement;
+use crate::protocol::PROTOCOL_VERSION;
 use crate::replica::Replica;
 
 /// Answers one message of `from`.
@@ -44,6 +45,7 @@ pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes 
         PeerMessage::Confirmed => return reply(confirmed(node)),
         PeerMessage::Profiles => return reply(node.functions().profiles()),
         PeerMessage::Moved { address } => return reply(note_move(node, from, &address)),
+        PeerMessage::Protocol => return reply(PROTOCOL_VERSION),
         PeerMessage::Clock => return reply(node.clock().machine_ms()),
         PeerMessage::Access { epoch } => {
             return reply(Box::pin(authorization::is_settled(node, epoch)).await);
@@ -95,6 +97,7 @@ async fn answer(node: &NodeContext, replica: &Replica, message: PeerMessage) -> 
         | PeerMessage::Profiles
         | PeerMessage::Moved { .. }
         | PeerMessage::Clock
+        | PeerMessage::Protocol
         | PeerMessage::Access { .. }
         | PeerMessage::Host { .. } => refuse(PeerError::NoShard { shard: replica.id }),
     }

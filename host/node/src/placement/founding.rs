@@ -8,7 +8,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::placement::Placement;
+use aspen_core::placement::{PLACEMENT_KEY, Placement};
 use aspen_store::Raft;
 use openraft::async_runtime::WatchReceiver;
 use snafu::ResultExt;
@@ -17,8 +17,9 @@ use tokio::time::{sleep, timeout};
 use crate::context::NodeContext;
 use crate::error::{NodeError, RaftSnafu};
 use crate::limits::{ASK_AGAIN, FIRST_ELECTION_WAIT, SERVED_AGAIN};
-use crate::placement::map::update;
+use crate::protocol::{PROTOCOL_KEY, PROTOCOL_VERSION};
 use crate::replica::Replica;
+use crate::system::{update_with, write_of};
 
 /// Creates the Raft group of a replica's shard, unless the group exists.
 pub async fn create_group(
@@ -52,18 +53,19 @@ async fn repeat_first_election(raft: Raft) {
     }
 }
 
-/// Writes the map of a new cluster, once.
+/// Writes the map and the protocol version of a new cluster, once.
 pub async fn found_map(node: Weak<NodeContext>, placement: Placement) {
     loop {
         let Some(now) = node.upgrade() else { return };
-        let write = |stored: &mut Placement| {
+        let write = |stored: &mut Placement, also: &mut Vec<_>| {
             let is_new = *stored == Placement::default();
             if is_new {
                 stored.clone_from(&placement);
+                also.push(write_of(PROTOCOL_KEY, &PROTOCOL_VERSION)?);
             }
             Ok(is_new)
         };
-        if update(&now, write).await.is_ok() {
+        if update_with(&now, PLACEMENT_KEY, write).await.is_ok() {
             return;
         }
         drop(now);

@@ -39,9 +39,13 @@ pub async fn rehearse(
     let profile = view.header().profile;
     let (router, seed) = (node.router(), revision.get());
     let context = Context { shard, router, time, seed, caller, profile };
+    // The change log has the key alone: the roles are those of now.
+    let client = node.access().grants().find(PeerId::from_bytes(*caller.as_bytes()));
+    let principal = client.and_then(|client| client.principal.clone());
     let call = |component| {
         let (key, function, args) = (key.clone(), function.clone(), args.clone());
-        Call { key, component: ComponentRef::Hash(component), function, args, reads: vec![] }
+        let component = ComponentRef::Hash(component).stamped(None, principal.clone());
+        Call { key, component, function, args, reads: vec![] }
     };
     let (was, now, functions) = (call(old), call(component), node.functions().clone());
     // The client that asks has less of others' time for it, not the one that called then.

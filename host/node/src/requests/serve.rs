@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use aspen_core::access::Grant;
+use aspen_core::access::{AuditKind, Grant};
+use aspen_core::audited::change_of;
 use aspen_core::authorize::{authorize, shown};
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{Caller, Fuel, ShardId, Timestamp};
@@ -14,17 +15,18 @@ use aspen_core::protocol::{
     ScanRequest, Timed,
 };
 use aspen_core::state::Resident;
-use aspen_net::PeerId;
+use aspen_net::{Origin, PeerId};
 use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::Instrument;
 
 use crate::across;
-use crate::authorization;
+use crate::authorization::{self, audit};
 use crate::context::{KnownClient, NodeContext, led_and_ready};
 use crate::functions;
 use crate::placement;
 use crate::replica::{Replica, failed};
+use crate::requests::administration;
 use crate::requests::changes::changes;
 use crate::requests::lease::leases;
 use crate::requests::metrics::{end_of, kind_of, metrics};
@@ -47,16 +49,16 @@ struct Served {
     waits: Waits,
 }
 
-/// Answers one request of `from`.
-pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes {
-    let begun = Instant::now();
+/// Answers one request of a client.
+pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Bytes {
+    let (from, begun) = (origin.id, Instant::now());
     let (shard, result, client) = match decode::<Timed<Request>>(&body) {
         Ok(Timed { time, message: request }) => {
             let (shard, kind, mut served) =
                 (shard_of(&request), kind_of(&request), Served::default());
             let function = node.figures().logs_slow().then(|| function_of(&request));
             let span = span_of(from, kind, shard, &request);
-            let result = authorized(node, from, time, request, &mut served);
+            let result = authorized(node, origin, time, request, &mut served);
             let result = result.instrument(span.clone()).await;
             let took = begun.elapsed();
             span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "answered"));
@@ -71,6 +73,9 @@ pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes 
         }
         Err(error) => (None, Err(ErrorReply::Malformed { reason: error.to_string() }), None),
     };
+    if let Some(what) = result.as_ref().err().and_then(denial) {
+        audit::note_refusal(node, AuditKind::Denial, origin, &what);
+    }
     let fuel = client.as_ref().and_then(|_| fuel_of(&result)).unwrap_or_default();
     let message = with_present_addresses(node.access(), result.unwrap_or_else(Response::Error));
     // Not before the time of anything that the answer tells.
@@ -81,6 +86,17 @@ pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes 
         client.note_request(body.len() + answer.len(), fuel.get());
     }
     answer
+}
+
+/// Returns an error in words, if the error is for a lack of rights.
+fn denial(error: &ErrorReply) -> Option<String> {
+    match error {
+        ErrorReply::Denied { needs } => Some(format!("lacks {needs}")),
+        ErrorReply::NoPermission => Some("has no permission any more".into()),
+        ErrorReply::Unsigned { name, .. } => Some(format!("lacks a signature for {name}")),
+        ErrorReply::JoinUsed => Some("has let a node in already".into()),
+        _ => None,
+    }
 }
 
 /// Returns the fuel that an answer names, if a function ran.
@@ -95,14 +111,15 @@ fn fuel_of(result: &Result<Response, ErrorReply>) -> Option<Fuel> {
 /// Answers a request as far as its client has the permissions. Nodes may do everything.
 async fn authorized(
     node: &Arc<NodeContext>,
-    from: PeerId,
+    origin: Origin,
     time: Timestamp,
     mut request: Request,
     served: &mut Served,
 ) -> Result<Response, ErrorReply> {
+    let from = origin.id;
     if node.access().is_trusted(from) {
-        authorization::confine(node, &mut request);
-        return answer(node, from, time, &Grant::admin(), request, &mut served.waits).await;
+        authorization::stamp(node, None, &mut request);
+        return audited(node, origin, time, &Grant::admin(), request, &mut served.waits).await;
     }
     let (needs_list, mut since) = (!authorization::is_about_node(&request), Instant::now());
     let known = if needs_list {
@@ -116,7 +133,7 @@ async fn authorized(
     let client = served.client.insert(authorization::allowed(node, from)?);
     let grant = &client.grant;
     authorization::within_budget(client, &request)?;
-    authorization::confine(node, &mut request);
+    authorization::stamp(node, client.principal.as_ref(), &mut request);
     authorize(grant, &request).map_err(|needs| {
         client.note_denied();
         ErrorReply::Denied { needs }
@@ -124,13 +141,34 @@ async fn authorized(
     if let Some(shard) = shard_of(&request).filter(|_| !grant.is_admin()) {
         Box::pin(authorization::check_leases(node, grant, shard, &request)).await?;
     }
-    let response = answer(node, from, time, grant, request, &mut served.waits).await?;
+    let response = audited(node, origin, time, grant, request, &mut served.waits).await?;
     // The answer may have taken long, such as that of a watch, or the machine stood still.
     authorization::lasts(node, client)?;
     if needs_list {
         authorization::is_current(node).await?;
     }
     Ok(shown(grant, Caller::new(*from.as_bytes()), response))
+}
+
+/// Answers a request, with the further steps that a change of the cluster takes.
+async fn audited(
+    node: &Arc<NodeContext>,
+    from: Origin,
+    time: Timestamp,
+    grant: &Grant,
+    request: Request,
+    waits: &mut Waits,
+) -> Result<Response, ErrorReply> {
+    must_answer(node, &request)?;
+    let change = change_of(&request);
+    if let Some(what) = &change {
+        Box::pin(administration::before(node, from, grant, &request, what)).await?;
+    }
+    let answer = answer(node, from.id, time, grant, request, waits).await;
+    if let Some(what) = &change {
+        Box::pin(administration::after(node, from, what, &answer)).await;
+    }
+    answer
 }
 
 async fn answer(
@@ -141,7 +179,6 @@ async fn answer(
     request: Request,
     waits: &mut Waits,
 ) -> Result<Response, ErrorReply> {
-    must_answer(node, &request)?;
     follow(node, &request, time);
     if let Some(shard) = kept_waiting_by_functions(&request) {
         node.admission().note_other(shard);
@@ -195,8 +232,11 @@ async fn answer(
             let replica = led_and_ready(node, shard).await?;
             Ok(Response::ChangeLog(replica.reader.status().change_log))
         }
-        Request::Access => Box::pin(authorization::list(node, from, grant)).await,
-        Request::ChangeAccess(change) => Box::pin(authorization::change(node, from, &change)).await,
+        Request::Access
+        | Request::ChangeAccess(_)
+        | Request::AddSignature { .. }
+        | Request::Audit { .. } => Box::pin(about_access(node, from, grant, request)).await,
+        Request::Quotas { shard } => quotas(node, shard).await,
         Request::Verify { shard } => Box::pin(verify::begin(node, from, shard)).await,
         Request::Verified { shard, index } => verify::found(node, shard, index),
     }
@@ -234,6 +274,23 @@ fn about_calls(replica: &Replica, request: Request) -> Result<Response, ErrorRep
     })
 }
 
+/// Answers a request about the access list, signatures or the audit log.
+async fn about_access(
+    node: &NodeContext,
+    from: PeerId,
+    grant: &Grant,
+    request: Request,
+) -> Result<Response, ErrorReply> {
+    match request {
+        Request::ChangeAccess(change) => authorization::change(node, from, &change).await,
+        Request::AddSignature { name, signature } => {
+            authorization::add_signature(node, &name, &signature).await
+        }
+        Request::Audit { kind, after } => audit::page(node, kind, after).await,
+        _ => authorization::list(node, from, grant).await,
+    }
+}
+
 /// Answers a question about this node or its cluster.
 fn about_node(node: &NodeContext, request: &Request) -> Result<Response, ErrorReply> {
     match request {
@@ -261,7 +318,8 @@ fn shard_of(request: &Request) -> Option<ShardId> {
         Request::Statistics { shard } | Request::ChangeLog { shard } => Some(*shard),
         Request::Schedules { shard } | Request::SwitchProfile { shard, .. } => Some(*shard),
         Request::Verify { shard } | Request::Verified { shard, .. } => Some(*shard),
-        Request::CloseView { .. } => None,
+        Request::Quotas { shard } => Some(*shard),
+        Request::CloseView { .. } | Request::AddSignature { .. } | Request::Audit { .. } => None,
         Request::Cluster | Request::Status | Request::Disk | Request::Place(_) => None,
         Request::Components | Request::Describe { .. } | Request::History { .. } => None,
         Request::Component { .. }
@@ -300,4 +358,12 @@ async fn schedules(node: &NodeContext, shard: ShardId) -> Result<Response, Error
     };
     let found = replica.reader.inspect(move |_, resident, _| Ok(all(resident))).await;
     found.map(Response::Schedules).map_err(failed)
+}
+
+/// Returns the quotas of a shard.
+async fn quotas(node: &NodeContext, shard: ShardId) -> Result<Response, ErrorReply> {
+    let replica = led_and_ready(node, shard).await?;
+    let all =
+        replica.reader.inspect(|_, resident, _| Ok(resident.quotas.iter().cloned().collect()));
+    all.await.map(Response::Quotas).map_err(failed)
 }

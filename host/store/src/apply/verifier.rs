@@ -15,7 +15,7 @@
 
 use std::sync::Arc;
 
-use aspen_core::state::{State, StateHash, Verification, hash_state};
+use aspen_core::state::{State, Verification, hash_state};
 use aspen_core::view::HostError;
 use tokio::sync::mpsc;
 
@@ -87,7 +87,7 @@ fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerificatio
     // A client that learns of the result may close the state next.
     drop(task);
     match hashed {
-        Ok(Some(hash)) => requested.set(Verification::Done(hash)),
+        Ok(Some(result)) => requested.set(result),
         // Nobody asks for it any more.
         Ok(None) => {}
         Err(fault) => {
@@ -98,21 +98,27 @@ fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerificatio
     }
 }
 
-/// Hashes a state; returns nothing if no client asks for the result any more.
+/// Hashes a state, and counts the keys of its quotas again; returns nothing if no client asks for the result any more.
 fn hash(
     task: &VerificationTask,
     requested: &RequestedVerification,
-) -> Result<Option<StateHash>, HostError> {
+) -> Result<Option<Verification>, HostError> {
     let VerificationTask { transaction, resident, header } = task;
     let of = header.keys;
     let goes_on = |keys| {
         requested.set(Verification::Running { keys, of });
         requested.is_wanted()
     };
-    let hashed = hash_state(&transaction.view(), resident, header, &goes_on)?;
-    if hashed.is_some() {
-        let stored = ResidentStore::load(transaction.db());
-        stored.map_err(|error| HostError::new("reading what lives in memory", error))?;
-    }
-    Ok(hashed)
+    let view = transaction.view();
+    let Some(hash) = hash_state(&view, resident, header, &goes_on)? else { return Ok(None) };
+    let stored = ResidentStore::load(transaction.db());
+    stored.map_err(|error| HostError::new("reading what lives in memory", error))?;
+    // The replica goes on: all replicas may have the same wrong count, and no data is harmed.
+    Ok(Some(match resident.quotas.first_miscounted(&view, &|| requested.is_wanted())? {
+        None => Verification::Done(hash),
+        Some(quota) => {
+            let reason = format!("quota {} counts wrongly: remove it, set it again", quota.prefix);
+            Verification::Failed { reason }
+        }
+    }))
 }

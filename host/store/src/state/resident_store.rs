@@ -1,5 +1,5 @@
 //! The resident parts of a state on disk: those that live in memory whole. They are sessions, leases,
-//! tombstones, locks, schedules, and the uploads that are under way.
+//! tombstones, locks, schedules, quotas, and the uploads that are under way.
 //!
 //! Promises that the loaded parts equal those that were stored. The lease of a key is not stored
 //! twice: the records name it. Sessions have a form of their own (`session_store.rs`).
@@ -10,7 +10,7 @@ use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LeaseId, Name, Revision, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::state::{
-    ChangeLog, LeaseChange, LeaseImage, Leases, Resident, ResidentChanges, ScheduleChange,
+    ChangeLog, LeaseChange, LeaseImage, Leases, Quotas, Resident, ResidentChanges, ScheduleChange,
     Schedules, Tombstones, UploadChange, Uploads,
 };
 use aspen_core::two_phase::{LockChange, Locks};
@@ -23,6 +23,7 @@ use super::change_rows;
 use super::checksum::{compare, damaged, number, sum};
 use super::error::StateFileError;
 use super::meta::{self, CHANGE_LOG, HORIZON};
+use super::schema;
 use super::session_store::SessionStore;
 use super::view::SqliteView;
 
@@ -48,8 +49,20 @@ impl ResidentStore {
         load_of(db, "upload", "id", |upload, staged| uploads.restore(upload, staged))?;
         let change_log: ChangeLog = meta::get(db, CHANGE_LOG)?;
         let change_horizon = change_log.horizon();
-        let resident =
-            Resident { sessions, leases, tombstones, locks, schedules, uploads, change_log };
+        let mut quotas = Quotas::default();
+        if schema::has_quotas(db)? {
+            load_of(db, "quota", "prefix", |_: Bytes, quota| quotas.restore(quota))?;
+        }
+        let resident = Resident {
+            sessions,
+            leases,
+            tombstones,
+            locks,
+            schedules,
+            uploads,
+            change_log,
+            quotas,
+        };
         Ok((Self { sessions: store, horizon, change_horizon }, resident))
     }
 
@@ -86,6 +99,12 @@ impl ResidentStore {
         }
         for UploadChange { upload, staged } in &changes.uploads {
             store_row(db, "upload", "id", &encode(upload), staged.as_ref().map(encode))?;
+        }
+        if !changes.quotas.is_empty() && !schema::has_quotas(db)? {
+            schema::add_quotas(db)?;
+        }
+        for (prefix, quota) in &changes.quotas {
+            store_row(db, "quota", "prefix", &encode(prefix), quota.as_ref().map(encode))?;
         }
         if let Some(change_log) = &changes.change_log {
             meta::put(db, CHANGE_LOG, change_log)?;

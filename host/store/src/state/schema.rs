@@ -22,7 +22,10 @@ use crate::types::StoredMembership;
 const APPLICATION_ID: i32 = 0x4153_504e;
 
 /// The form of the tables.
-const FORM: i32 = 2;
+const FORM: i32 = 3;
+
+/// The form of a state until its first quota: so long a program without quotas can go on with the file.
+const FORM_WITHOUT_QUOTAS: i32 = 2;
 
 /// The form without a change log.
 const FORM_WITHOUT_CHANGES: i32 = 1;
@@ -60,6 +63,9 @@ const TABLE_OF_CHANGES: &str = "
     CREATE TABLE changes (last INTEGER PRIMARY KEY, time INTEGER NOT NULL, sum INTEGER NOT NULL,
         sets BLOB NOT NULL) STRICT;";
 
+const TABLE_OF_QUOTAS: &str = "
+    CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;";
+
 /// Makes a new, empty state in file `path`, which does not exist.
 pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
@@ -67,7 +73,7 @@ pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {
     db.execute_batch(TABLES)?;
     db.execute_batch(TABLE_OF_CHANGES)?;
     db.pragma_update(None, "application_id", APPLICATION_ID)?;
-    db.pragma_update(None, "user_version", stored_form(FORM))?;
+    db.pragma_update(None, "user_version", stored_form(FORM_WITHOUT_QUOTAS))?;
     put(&db, OWNER, owner)?;
     put(&db, PROGRESS, &Progress::default())?;
     put(&db, MEMBERSHIP, &StoredMembership::default())?;
@@ -100,6 +106,21 @@ pub fn open(path: &Path) -> Result<Connection, StateFileError> {
 
 /// Returns false for a state of the form without a change log. Fails for a form that this program cannot read.
 pub fn has_change_log(db: &Connection) -> Result<bool, StateFileError> {
+    Ok(form(db)? > FORM_WITHOUT_CHANGES)
+}
+
+/// Returns true if the state has the table of quotas.
+pub fn has_quotas(db: &Connection) -> Result<bool, StateFileError> {
+    Ok(form(db)? > FORM_WITHOUT_QUOTAS)
+}
+
+/// Adds the table of quotas, inside the caller's transaction.
+pub fn add_quotas(db: &Connection) -> Result<(), StateFileError> {
+    db.execute_batch(TABLE_OF_QUOTAS)?;
+    Ok(db.pragma_update(None, "user_version", stored_form(FORM))?)
+}
+
+fn form(db: &Connection) -> Result<i32, StateFileError> {
     let stored: i32 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
     let form = stored & 0xffff;
     // A file that shrank and grew again, or was emptied, is an empty database to SQLite.
@@ -107,8 +128,7 @@ pub fn has_change_log(db: &Connection) -> Result<bool, StateFileError> {
         return Err(StateFileError::Content { what: "its form" });
     }
     match form {
-        FORM => Ok(true),
-        FORM_WITHOUT_CHANGES => Ok(false),
+        FORM_WITHOUT_CHANGES..=FORM => Ok(form),
         _ => Err(StateFileError::Form { form, expected: FORM }),
     }
 }
@@ -118,7 +138,7 @@ fn add_change_log(db: &Connection) -> Result<(), StateFileError> {
     db.execute_batch("BEGIN")?;
     db.execute_batch(TABLE_OF_CHANGES)?;
     put(db, CHANGE_LOG, &ChangeLog::off())?;
-    db.pragma_update(None, "user_version", stored_form(FORM))?;
+    db.pragma_update(None, "user_version", stored_form(FORM_WITHOUT_QUOTAS))?;
     Ok(db.execute_batch("COMMIT")?)
 }
 

@@ -13,7 +13,8 @@ use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::{Command, Entry, Upload, UploadPart};
 use aspen_core::state::{
-    FirstRun, Header, Model, NewSchedule, Resident, Retention, State, Verification, hash_state,
+    FirstRun, Header, Model, NewSchedule, QuotaLimit, Resident, Retention, State, Verification,
+    hash_state,
 };
 use aspen_core::transaction::{
     Compare, Expectation, Expiry, Operation, Read, Relation, Transact, WriteOp,
@@ -123,6 +124,16 @@ fn retain() -> impl Strategy<Value = Command> {
     (bound(), bound()).prop_map(|(ms, bytes)| Command::Retain(Retention { ms, bytes }))
 }
 
+/// A quota that some keys exceed, or its removal.
+fn quota() -> impl Strategy<Value = Command> {
+    use proptest::option::weighted;
+    let limit = (weighted(0.5, 0..12u64), weighted(0.5, 0..3_000u64));
+    let limit = limit.prop_map(|(keys, bytes)| QuotaLimit { keys, bytes });
+    let prefix = prop_oneof![Just("*"), Just("a*"), Just("aa*"), Just(r"\xff*")];
+    (prefix, weighted(0.7, limit))
+        .prop_map(|(prefix, limit)| Command::SetQuota { prefix: prefix.parse().unwrap(), limit })
+}
+
 fn command() -> impl Strategy<Value = Command> {
     let otherwise = proptest::option::weighted(0.3, vec(operation(), 0..3));
     let parts = (vec(read(), 0..2), vec(operation(), 0..4), otherwise, any::<bool>());
@@ -175,7 +186,7 @@ fn command() -> impl Strategy<Value = Command> {
         component: ComponentHash::of(&whole(number)),
     });
     prop_oneof![
-        1 => retain(),
+        1 => retain(), 1 => quota(),
         2 => part,
         1 => finish,
         1 => Just(Command::OpenSession),

@@ -1,0 +1,103 @@
+//! `aspen audit`: changes of the cluster and refusals, with their authors.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use aspen_client::{AuditEvent, AuditKind, Client};
+use clap::Args;
+use serde_json::json;
+
+use crate::commands::values::past;
+use crate::failure::Failure;
+use crate::print::{print_on, time};
+
+const AUDIT_HELP: &str = "\
+Kinds:
+  change      a client asked to change rights, names, schedules, members, quotas or the retention
+  denial      a principal lacked a permission
+  stranger    an unknown key tried to connect
+
+Examples:
+  aspen audit --since 1h --kind denial
+  aspen audit --follow --json >> audit.jsonl     keep more than the cluster does";
+
+/// The time between two looks for new events.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// `aspen audit`
+#[derive(Debug, Args)]
+#[command(after_help = AUDIT_HELP)]
+pub struct Audit {
+    /// Only events of this kind; give the option once for each [default: all]
+    #[arg(long = "kind", value_name = "KIND", value_parser = kind)]
+    pub kinds: Vec<AuditKind>,
+    /// Only events from this moment on: 10m (so long ago) or 2030-01-31T08:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = past)]
+    pub since: Option<u64>,
+    /// Go on with new events, until Ctrl-C.
+    #[arg(long)]
+    pub follow: bool,
+    /// Print a line of JSON for each event.
+    #[arg(long)]
+    pub json: bool,
+}
+
+fn kind(text: &str) -> Result<AuditKind, &'static str> {
+    let found = AuditKind::ALL.into_iter().find(|kind| kind.as_str() == text);
+    found.ok_or("expected change, denial or stranger")
+}
+
+/// Runs `aspen audit`.
+pub async fn run(client: &Client, options: &Audit) -> Result<(), Failure> {
+    if client.access().await?.0 == 0 {
+        eprintln!("aspen: the audit log begins with the access list: see `aspen access --help`");
+    }
+    let kinds = if options.kinds.is_empty() { &AuditKind::ALL[..] } else { &options.kinds };
+    let mut last: BTreeMap<AuditKind, u64> = kinds.iter().map(|kind| (*kind, 0)).collect();
+    loop {
+        let mut events = vec![];
+        for (kind, last) in &mut last {
+            let read = read_on(client, *kind, last).await?.into_iter();
+            events.extend(read.map(|(number, event)| (*kind, number, event)));
+        }
+        events.retain(|(_, _, event)| Some(event.time.get()) >= options.since);
+        events.sort_by_key(|(_, _, event)| event.time);
+        let lines = events.iter().map(|(kind, number, it)| line(*kind, *number, it, options.json));
+        if !print_on(lines.collect::<String>().as_bytes())? || !options.follow {
+            return Ok(());
+        }
+        tokio_real::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Returns all events after the number `last`, and moves `last` to the end.
+async fn read_on(
+    client: &Client,
+    kind: AuditKind,
+    last: &mut u64,
+) -> Result<Vec<(u64, AuditEvent)>, Failure> {
+    let mut events = vec![];
+    loop {
+        let page = client.audit(kind, *last).await?;
+        let Some(((first, _), (end, _))) = page.first().zip(page.last()) else { return Ok(events) };
+        if let gone @ 1.. = first.saturating_sub(*last + 1) {
+            eprintln!("aspen: {gone} events of kind {} are not kept any more", kind.as_str());
+        }
+        *last = *end;
+        events.extend(page);
+    }
+}
+
+fn line(kind: AuditKind, number: u64, event: &AuditEvent, as_json: bool) -> String {
+    let (kind, AuditEvent { time: at, node, by, from, what, count }) = (kind.as_str(), event);
+    if as_json {
+        let json = json!({
+            "kind": kind, "number": number, "time_ms": at.get(), "node": node.get(), "by": by,
+            "from": from, "what": what, "count": count,
+        });
+        return format!("{json}\n");
+    }
+    let from = from.as_ref().map(|from| format!(" from {from}")).unwrap_or_default();
+    let times = if *count > 1 { format!(" ({count} times)") } else { String::new() };
+    format!("{}  {kind:<8}  {node}  {by}{from}: {what}{times}\n", time(*at))
+}

@@ -1,0 +1,110 @@
+//! `aspen quota`: bounds on the keys and bytes that are stored under a prefix.
+
+use std::time::Duration;
+
+use aspen_client::{Client, Pattern, QuotaLimit, QuotaUsage};
+use clap::Args;
+use indicatif::ProgressBar;
+use serde_json::json;
+
+use crate::commands::values::{Limit, bytes, limit};
+use crate::failure::Failure;
+use crate::print::{say, size, tell};
+
+const QUOTA_HELP: &str = "\
+A write above a quota is refused, whoever makes it; a write that frees room always passes. Keys with a tag, `{acme}/*`,
+lie on one shard. Other keys lie on all shards, and each shard has an equal share of the limit.
+
+Examples:
+  aspen quota '{acme}/*' --keys 100000 --size 1GiB     set a quota; keys that exist are counted
+  aspen quota                                          all quotas and their use
+  aspen quota '{acme}/*' --remove";
+
+/// The time between two looks at a count.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// `aspen quota`
+#[derive(Debug, Args)]
+#[command(after_help = QUOTA_HELP)]
+pub struct Quota {
+    /// The keys: a beginning and a `*` [default: list all quotas]
+    #[arg(value_parser = prefix)]
+    pub prefix: Option<Pattern>,
+    /// The number of keys, or any [default: as before]
+    #[arg(long, requires = "prefix", value_name = "NUMBER", value_parser = |text: &str| limit(text, "any", str::parse::<u64>))]
+    pub keys: Option<Limit<u64>>,
+    /// The bytes of keys and values: 64MiB, 1GiB, or any [default: as before]
+    #[arg(long, requires = "prefix", value_name = "BYTES", value_parser = |text: &str| limit(text, "any", bytes))]
+    pub size: Option<Limit<u64>>,
+    /// Remove the quota.
+    #[arg(long, requires = "prefix", conflicts_with_all = ["keys", "size"])]
+    pub remove: bool,
+    /// Print a line of JSON for each quota.
+    #[arg(long)]
+    pub json: bool,
+}
+
+fn prefix(text: &str) -> Result<Pattern, String> {
+    let pattern = text.parse::<Pattern>().map_err(|error| error.to_string())?;
+    let is_prefix = pattern == pattern.to_prefix();
+    is_prefix.then_some(pattern).ok_or_else(|| format!("a prefix ends with *: write '{text}*'"))
+}
+
+/// Runs `aspen quota`.
+pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
+    let Quota { prefix, keys, size, remove, json } = options;
+    let Some(prefix) = prefix else {
+        let all = client.quotas().await?;
+        if all.is_empty() && !json {
+            say("no quotas: `aspen quota 'PREFIX*' --size 1GiB` sets one")?;
+        }
+        return all.iter().try_for_each(|quota| show(quota, *json));
+    };
+    let find = async || {
+        Ok::<_, Failure>(client.quotas().await?.into_iter().find(|it| it.prefix == *prefix))
+    };
+    let unknown = || Failure::NotFound { message: format!("not found: quota {prefix}") };
+    let before = find().await?;
+    if keys.is_none() && size.is_none() {
+        let quota = before.ok_or_else(unknown)?;
+        if !remove {
+            return show(&quota, *json);
+        }
+        client.set_quota(prefix, None).await?;
+        return tell(*json, &format!("{prefix} has no quota"), &json!({ "prefix": prefix }));
+    }
+    let before = before.map(|quota| quota.limit).unwrap_or_default();
+    let (keys, bytes) = (keys.map_or(before.keys, |it| it.0), size.map_or(before.bytes, |it| it.0));
+    client.set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
+    let bar = ProgressBar::new_spinner();
+    loop {
+        let quota = find().await?.ok_or_else(unknown)?;
+        if quota.is_counted {
+            bar.finish_and_clear();
+            return show(&quota, *json);
+        }
+        bar.set_message(format!(
+            "{} keys counted; after Ctrl-C the count goes on",
+            quota.used.keys
+        ));
+        tokio_real::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Prints a quota and its use.
+pub fn show(quota: &QuotaUsage, as_json: bool) -> Result<(), Failure> {
+    let QuotaUsage { prefix, limit, used, fullest_percent, is_counted, is_everywhere } = quota;
+    let of = |limit: Option<String>| limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
+    let keys = format!("{}{} keys", used.keys, of(limit.keys.map(|keys| keys.to_string())));
+    let bytes = size(used.bytes) + &of(limit.bytes.map(size));
+    let state = match (is_everywhere, is_counted) {
+        (false, _) => "a change was interrupted: give it again".into(),
+        (true, false) => "still counting".into(),
+        (true, true) => format!("fullest shard {fullest_percent}%"),
+    };
+    let json = json!({
+        "prefix": prefix, "limit": limit, "used": used, "fullest_percent": fullest_percent,
+        "counted": is_counted, "everywhere": is_everywhere,
+    });
+    tell(as_json, &format!("{prefix}  {keys}, {bytes}; {state}"), &json)
+}

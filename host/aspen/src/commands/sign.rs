@@ -1,0 +1,114 @@
+//! `aspen sign`, and the file of a signature.
+//!
+//! The file is JSON: `name`, and in hex `component` (its SHA-256), `publisher` (the public key) and `signature`. Leaves out
+//! the check, which nodes make.
+
+use std::path::{Path, PathBuf};
+
+use aspen_client::{Caller, Client, ComponentHash, Name, Signature};
+use clap::Args;
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::commands::connect::read_secret;
+use crate::commands::values::{name, read_file};
+use crate::failure::Failure;
+use crate::print::tell;
+
+const SIGN_HELP: &str = "\
+Examples:
+  aspen access new-key release.key                          the publisher: prints the public key
+  aspen access role release sign:shop                       an administrator: shop demands a signature from now on
+  aspen access add ci --role release --key PUBLIC_KEY
+  aspen sign shop.wasm --name shop --key-file release.key   the publisher: writes shop.wasm.sig
+  aspen upload shop.wasm --name shop --signature shop.wasm.sig";
+
+/// `aspen sign`
+#[derive(Debug, Args)]
+#[command(after_help = SIGN_HELP)]
+pub struct Sign {
+    /// The component's file.
+    pub file: PathBuf,
+    /// The name under which the component may run.
+    #[arg(long, value_parser = name)]
+    pub name: Name,
+    /// The publisher's secret key, from `aspen access new-key`.
+    #[arg(long, value_name = "FILE")]
+    pub key_file: PathBuf,
+    /// The file for the signature [default: the component's, with .sig added]
+    #[arg(long, value_name = "FILE")]
+    pub output: Option<PathBuf>,
+    /// Print as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// The option of commands that give a name a component.
+#[derive(Debug, Args)]
+pub struct SignatureOption {
+    /// A signature by `aspen sign`, for a name that demands one. The cluster keeps the signature.
+    #[arg(long, value_name = "FILE")]
+    pub signature: Option<PathBuf>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SignatureFile {
+    name: String,
+    component: String,
+    publisher: String,
+    signature: String,
+}
+
+/// Signs a component.
+pub fn run(options: &Sign) -> Result<(), Failure> {
+    let Sign { file, name, key_file, output, json } = options;
+    let secret = read_secret(key_file)?;
+    let checked = aspen_functions::check(&read_file(file)?);
+    let component = checked.map_err(|error| refused(file, error))?.component;
+    let content = json!(SignatureFile {
+        name: name.to_string(),
+        component: component.to_string(),
+        publisher: secret.public().to_string(),
+        signature: HEXLOWER.encode(&secret.sign(Signature::message(name, component).as_bytes())),
+    });
+    let output = output.clone().unwrap_or_else(|| file.with_added_extension("sig"));
+    if std::fs::read(&output).is_ok_and(|old| !old.is_empty() && parse(&old).is_none()) {
+        return Err(refused(&output, "the file exists, and is no signature"));
+    }
+    std::fs::write(&output, format!("{content}\n")).map_err(|error| refused(&output, error))?;
+    tell(*json, &format!("{}: sha256:{component} may run as {name}", output.display()), &content)
+}
+
+impl SignatureOption {
+    /// Gives the cluster the signature, if there is one.
+    pub async fn send(
+        &self,
+        client: &Client,
+        name: &str,
+        component: ComponentHash,
+    ) -> Result<(), Failure> {
+        let Some(path) = &self.signature else { return Ok(()) };
+        let found = parse(&read_file(path)?);
+        let (signed, signature) = found.ok_or_else(|| refused(path, "no file of `aspen sign`"))?;
+        if signed != name {
+            return Err(refused(path, format!("signed for the name {signed}, not for {name}")));
+        }
+        if signature.component != component {
+            return Err(refused(path, "signed for another component: sign after each build"));
+        }
+        Ok(client.add_signature(name, signature).await?)
+    }
+}
+
+fn parse(text: &[u8]) -> Option<(String, Signature)> {
+    let file: SignatureFile = serde_json::from_slice(text).ok()?;
+    let unhex = |text: &str| HEXLOWER.decode(text.as_bytes()).ok();
+    let publisher = Caller::new(unhex(&file.publisher)?.try_into().ok()?);
+    let (component, bytes) = (file.component.parse().ok()?, unhex(&file.signature)?.into());
+    Some((file.name, Signature { component, publisher, bytes }))
+}
+
+fn refused(path: &Path, reason: impl std::fmt::Display) -> Failure {
+    Failure::Refused { message: format!("{}: {reason}", path.display()) }
+}

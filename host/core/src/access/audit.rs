@@ -1,0 +1,55 @@
+//! The events of the audit log: who asked for what, when, and from where.
+//!
+//! Leaves out which requests are events (`audited.rs`), and their storage (`aspen-node`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{NodeId, Timestamp};
+
+/// A kind of events. Each kind has its own numbers and retention, so a flood of one kind displaces no other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AuditKind {
+    /// A client asked for a change of the cluster, and had the permission.
+    Change,
+    /// A principal lacked a permission.
+    Denial,
+    /// An unknown key tried to connect.
+    Stranger,
+}
+
+/// An event of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditEvent {
+    /// By the clock of the node.
+    pub time: Timestamp,
+    /// The node that was asked.
+    pub node: NodeId,
+    /// The principal, by its name at that time; or the key, if no principal has the key.
+    pub by: String,
+    /// The IP address from which the connection began; `None` without a socket.
+    pub from: Option<String>,
+    /// The change or the refusal in words, cut at [`crate::limits::ACCESS_EVENT_BYTES_MAX`].
+    pub what: String,
+    /// The number of equal refusals that the event stands for; 1 for a change.
+    pub count: u64,
+}
+
+impl AuditKind {
+    pub const ALL: [AuditKind; 3] = [AuditKind::Change, AuditKind::Denial, AuditKind::Stranger];
+
+    /// Returns the kind as a word. Stored keys have the word.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            AuditKind::Change => "change",
+            AuditKind::Denial => "denial",
+            AuditKind::Stranger => "stranger",
+        }
+    }
+}
+
+impl AuditEvent {
+    /// Returns true if the same client asked for the same from the same address.
+    pub fn is_like(&self, other: &AuditEvent) -> bool {
+        (&self.by, &self.from, &self.what) == (&other.by, &other.from, &other.what)
+    }
+}

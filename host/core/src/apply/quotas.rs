@@ -1,0 +1,163 @@
+//! Applying quotas: setting one, counting its keys, and refusing writes above its limit.
+//!
+//! Promises that no commit raises the use of a counted quota above the shard's share, and that writes which do not raise
+//! the use always pass. A prepared transaction across shards can no longer be refused, so its growth is reserved. The
+//! reservation is not stored: the keys of a prepare are locked, so their growth can be computed at any time.
+
+use std::collections::BTreeMap;
+
+use crate::apply::context::Context;
+use crate::defect::{Defect, is_planted};
+use crate::key::{Key, Pattern, Value};
+use crate::protocol::Outcome;
+use crate::refusal::{QuotaUnit, Refusal};
+use crate::state::{Amount, Quota, QuotaLimit, State};
+use crate::transaction::{Operation, Transact, WriteOp};
+use crate::view::HostError;
+
+/// The amounts by which writes raise the use of quotas, by prefix.
+type Growth<'a> = BTreeMap<&'a [u8], Amount>;
+
+/// Adds a quota, changes its limit, or removes the quota.
+pub fn set<S: State>(
+    state: &mut S,
+    prefix: &Pattern,
+    limit: Option<QuotaLimit>,
+) -> Result<Outcome, HostError> {
+    let quotas = &mut state.resident_mut().quotas;
+    match (limit, quotas.get(prefix.begin()).cloned()) {
+        (None, _) => quotas.remove(prefix.begin()),
+        (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
+        (Some(limit), None) if quotas.has_room() => {
+            let (used, cursor) = (Amount::default(), Some(prefix.prefix_range().start));
+            quotas.set(Quota { prefix: prefix.to_prefix(), limit, used, cursor });
+        }
+        (Some(_), None) => return Ok(Outcome::Refused(Refusal::TooManyQuotas)),
+    }
+    count(state).map(|()| Outcome::QuotaSet)
+}
+
+/// Counts the next keys of a new quota, if there is one.
+pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
+    if let Some(quota) = state.resident().quotas.first_uncounted() {
+        let quota = quota.count_on(state.view())?;
+        state.resident_mut().quotas.set(quota);
+    }
+    Ok(())
+}
+
+/// Returns a refusal if the writes, all together, do not fit a quota.
+pub fn check<'a, S: State>(
+    state: &S,
+    context: &Context,
+    writes: impl Iterator<Item = &'a WriteOp>,
+) -> Result<Option<Refusal>, HostError> {
+    check_growth(state, context, &growth(state, writes)?)
+}
+
+/// Returns a refusal unless each branch of a prepare fits: other shards take part in the choice of the branch.
+pub fn check_prepare<S: State>(
+    state: &S,
+    context: &Context,
+    part: &Transact,
+) -> Result<Option<Refusal>, HostError> {
+    check_growth(state, context, &growth_of_prepare(state, part)?)
+}
+
+/// Returns the writes among operations.
+pub fn writes_of(operations: &[Operation]) -> impl Iterator<Item = &WriteOp> {
+    operations.iter().filter_map(|operation| match operation {
+        Operation::Write(write) => Some(write),
+        _ => None,
+    })
+}
+
+fn check_growth<S: State>(
+    state: &S,
+    context: &Context,
+    growth: &Growth<'_>,
+) -> Result<Option<Refusal>, HostError> {
+    let resident = state.resident();
+    let refusal_with = |reserved: &dyn Fn(&[u8]) -> Amount| {
+        growth.iter().find_map(|(prefix, more)| {
+            refusal(resident.quotas.get(prefix)?, context, reserved(prefix), *more)
+        })
+    };
+    // Far from the limit, a bound on the reservations spares reading their keys.
+    let (keys, bytes) = resident.locks.size();
+    if refusal_with(&|_| Amount { keys, bytes }).is_none() {
+        return Ok(None);
+    }
+    let refused = refusal_with(&|_| Amount::default());
+    if refused.is_some() || is_planted(Defect::UnreservedQuota) {
+        return Ok(refused);
+    }
+    let mut reserved = Growth::new();
+    for (_, prepared) in resident.locks.all_prepared() {
+        merge(&mut reserved, growth_of_prepare(state, &prepared.part)?, Amount::plus);
+    }
+    Ok(refusal_with(&|prefix| reserved.get(prefix).copied().unwrap_or_default()))
+}
+
+fn refusal(quota: &Quota, context: &Context, reserved: Amount, more: Amount) -> Option<Refusal> {
+    let after = quota.used.plus(reserved).plus(more);
+    let over = |unit, more: u64, after: u64, limit: Option<u64>, share: Option<u64>| {
+        let (limit, share) = limit.zip(share).filter(|(_, share)| more > 0 && after > *share)?;
+        Some(Refusal::OverQuota { prefix: Box::new(quota.prefix.clone()), unit, limit, share })
+    };
+    let (limit, share) = (quota.limit, quota.share(context.router, context.shard));
+    over(QuotaUnit::Keys, more.keys, after.keys, limit.keys, share.keys)
+        .or_else(|| over(QuotaUnit::Bytes, more.bytes, after.bytes, limit.bytes, share.bytes))
+}
+
+fn growth<'s, 'a, S: State>(
+    state: &'s S,
+    writes: impl Iterator<Item = &'a WriteOp>,
+) -> Result<Growth<'s>, HostError> {
+    let quotas = &state.resident().quotas;
+    if quotas.is_empty() {
+        return Ok(Growth::new());
+    }
+    let mut last: BTreeMap<&Key, Option<&Value>> = BTreeMap::new();
+    for write in writes {
+        match write {
+            WriteOp::Set { key, value, .. } => last.insert(key, Some(value)),
+            WriteOp::Delete { key } => last.insert(key, None),
+            WriteOp::Expire { .. } => None,
+        };
+    }
+    let (mut added, mut removed) = (Growth::new(), Growth::new());
+    for (key, value) in last {
+        let over = quotas.over(key.as_bytes());
+        if over.is_empty() {
+            continue;
+        }
+        let of_each = |value| {
+            let amount = Amount::of(key.as_bytes(), value);
+            over.iter().map(move |quota| (quota.prefix.begin(), amount))
+        };
+        let before = state.get(key)?.map(|record| record.value);
+        merge(&mut removed, of_each(before.as_ref()), Amount::plus);
+        merge(&mut added, of_each(value), Amount::plus);
+    }
+    merge(&mut added, removed, Amount::minus);
+    Ok(added)
+}
+
+fn growth_of_prepare<'s, S: State>(state: &'s S, part: &Transact) -> Result<Growth<'s>, HostError> {
+    let mut most = growth(state, writes_of(&part.then))?;
+    let otherwise = growth(state, writes_of(part.otherwise.as_deref().unwrap_or_default()))?;
+    merge(&mut most, otherwise, Amount::at_least);
+    Ok(most)
+}
+
+fn merge<'a>(
+    into: &mut Growth<'a>,
+    from: impl IntoIterator<Item = (&'a [u8], Amount)>,
+    by: fn(Amount, Amount) -> Amount,
+) {
+    for (prefix, amount) in from {
+        let held = into.entry(prefix).or_default();
+        *held = by(*held, amount);
+    }
+}

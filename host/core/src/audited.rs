@@ -1,0 +1,58 @@
+//! The requests that the audit log keeps, in words: changes of rights, names, schedules, members and limits.
+//!
+//! Promises the same words for a change on every shard, and no value or argument in them. Leaves out writes of keys: the
+//! change log has their callers.
+
+use crate::ids::ComponentHash;
+use crate::placement::PlacementChange;
+use crate::protocol::{Command, Request, Upload};
+use crate::state::{NewSchedule, QuotaLimit, Retention};
+
+/// Returns the change of the cluster that a request asks for, if it asks for one.
+pub fn change_of(request: &Request) -> Option<String> {
+    Some(match request {
+        Request::Write { command, .. } => of_command(command)?,
+        Request::ChangeAccess(change) => change.to_string(),
+        Request::Place(PlacementChange::AddNode { address }) => format!("node {address} joins"),
+        Request::Place(PlacementChange::RemoveNode { node }) => format!("node {node} removed"),
+        Request::Place(PlacementChange::Move { shard, to, .. }) => format!("{shard} moves to {to}"),
+        Request::Place(PlacementChange::Rebalance) => "replicas rebalanced".into(),
+        Request::SwitchProfile { profile, .. } => format!("functions run with {profile}"),
+        Request::AddSignature { name, signature } => {
+            format!("name {name}: sha256:{} signed by {}", signature.component, signature.publisher)
+        }
+        _ => return None,
+    })
+}
+
+fn of_command(command: &Command) -> Option<String> {
+    let points = |name, component| format!("name {name} points to sha256:{component}");
+    Some(match command {
+        Command::Upload(Upload { name, bytes }) => points(name, ComponentHash::of(bytes)),
+        Command::FinishUpload { name, component } | Command::Point { name, component } => {
+            points(name, *component)
+        }
+        Command::Canary { name, canary: Some((component, percent)) } => {
+            format!("name {name} sends {percent}% to sha256:{component}")
+        }
+        Command::Canary { name, canary: None } => format!("name {name} has no canary"),
+        Command::RemoveName { name } => format!("name {name} removed"),
+        Command::Schedule(NewSchedule { name, call, .. }) => {
+            format!("schedule {name} calls {} {}", call.component, call.function)
+        }
+        Command::Unschedule { name } => format!("schedule {name} removed"),
+        Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),
+        Command::SetQuota { prefix, limit: Some(QuotaLimit { keys, bytes }) } => {
+            let text = |limit: &Option<u64>| limit.map_or("any".into(), |limit| limit.to_string());
+            format!("quota {prefix}: {} keys, {} bytes", text(keys), text(bytes))
+        }
+        Command::SetQuota { prefix, limit: None } => format!("quota {prefix} removed"),
+        Command::OpenSession | Command::Transact(_) | Command::Call(_) => return None,
+        Command::UploadPart(_) => return None,
+        // No client may ask for these: see `Command::is_for_clients`.
+        Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
+        Command::FinishWithoutTime(_) | Command::Conclude(_) | Command::Forget(_) => return None,
+        Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
+        Command::Resume { .. } | Command::Restore(_) => return None,
+    })
+}

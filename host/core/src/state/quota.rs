@@ -1,0 +1,221 @@
+//! [`Quotas`]: bounds on the keys and bytes that are stored under a prefix, and the exact use of each.
+//!
+//! ```text
+//! a/1  a/2  a/3 | a/4  a/5     a new quota on old keys: entries count them in order, some thousand each.
+//!    counted    |  not yet     A write left of the cursor changes the count; the cursor finds the others.
+//! ```
+//!
+//! A prefix with a whole tag lies on one shard, which has the whole limit. Any other prefix lies on all shards, and each
+//! has an equal share: no shard knows the use of another. In memory; [`Quotas::take_changes`] gives the owner the
+//! changes to store. Leaves out the refusal of writes (`apply/quotas.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::ShardId;
+use crate::key::{Key, KeyRange, Pattern, Value};
+use crate::limits::{QUOTA_COUNT_BYTES_MAX, QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
+use crate::placement::ShardRouter;
+use crate::view::{HostError, View};
+
+/// An amount of stored data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amount {
+    pub keys: u64,
+    /// Bytes of keys and values.
+    pub bytes: u64,
+}
+
+/// The limits of a quota; `None`: any number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaLimit {
+    pub keys: Option<u64>,
+    /// Bytes of keys and values.
+    pub bytes: Option<u64>,
+}
+
+/// A quota, as one shard has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    pub prefix: Pattern,
+    /// The limit of all shards together.
+    pub limit: QuotaLimit,
+    /// The use on this shard, by the keys before `cursor`.
+    pub used: Amount,
+    /// The first key that is not counted yet; `None`: all are counted.
+    pub cursor: Option<Bytes>,
+}
+
+/// The quotas of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Quotas {
+    by_prefix: BTreeMap<Bytes, Quota>,
+    /// The prefixes whose quota has a cursor.
+    uncounted: BTreeSet<Bytes>,
+    changed: BTreeSet<Bytes>,
+}
+
+impl Amount {
+    /// Returns the amount of a key with this value; nothing for an absent key.
+    pub fn of(key: &[u8], value: Option<&Value>) -> Amount {
+        let bytes = |value: &Value| (key.len() + value.as_bytes().len()) as u64;
+        Amount { keys: value.is_some().into(), bytes: value.map_or(0, bytes) }
+    }
+
+    /// Returns the sum.
+    pub fn plus(self, other: Amount) -> Amount {
+        self.combine(other, u64::saturating_add)
+    }
+
+    /// Returns the excess over `other`; 0 where there is none.
+    pub fn minus(self, other: Amount) -> Amount {
+        self.combine(other, u64::saturating_sub)
+    }
+
+    /// Returns the larger number of keys, and the larger number of bytes.
+    pub fn at_least(self, other: Amount) -> Amount {
+        self.combine(other, u64::max)
+    }
+
+    fn combine(self, other: Amount, by: fn(u64, u64) -> u64) -> Amount {
+        Amount { keys: by(self.keys, other.keys), bytes: by(self.bytes, other.bytes) }
+    }
+}
+
+impl Quota {
+    /// Returns the part of the limit that a shard has. The shares of all shards add up to the limit.
+    pub fn share(&self, router: ShardRouter, shard: ShardId) -> QuotaLimit {
+        if router.range_shard(&self.prefix.prefix_range()).is_some() {
+            return self.limit;
+        }
+        let (shards, shard) = (u64::from(router.shards()), u64::from(shard.get()));
+        let share = |limit: u64| limit / shards + u64::from(shard < limit % shards);
+        QuotaLimit { keys: self.limit.keys.map(share), bytes: self.limit.bytes.map(share) }
+    }
+
+    /// Returns the quota with the next keys counted.
+    pub(crate) fn count_on(&self, view: &dyn View) -> Result<Quota, HostError> {
+        let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
+        let (mut found, mut cursor) = (Amount::default(), None);
+        view.scan(&KeyRange { start, ..self.prefix.prefix_range() }, false, &mut |key, record| {
+            if found.keys < QUOTA_COUNT_KEYS_MAX && found.bytes < QUOTA_COUNT_BYTES_MAX {
+                found = found.plus(Amount::of(key, Some(&record.value)));
+            } else {
+                cursor = Some(Bytes::copy_from_slice(key));
+            }
+            cursor.is_none()
+        })?;
+        Ok(Quota { used: self.used.plus(found), cursor, ..self.clone() })
+    }
+
+    fn has_counted(&self, key: &[u8]) -> bool {
+        self.cursor.as_ref().is_none_or(|cursor| key < &cursor[..])
+    }
+}
+
+impl Quotas {
+    /// Returns true if the shard has no quota.
+    pub fn is_empty(&self) -> bool {
+        self.by_prefix.is_empty()
+    }
+
+    /// Returns the quota of exactly this prefix.
+    pub fn get(&self, prefix: &[u8]) -> Option<&Quota> {
+        self.by_prefix.get(prefix)
+    }
+
+    /// Returns all quotas, in order of prefixes.
+    pub fn iter(&self) -> impl Iterator<Item = &Quota> {
+        self.by_prefix.values()
+    }
+
+    /// Returns the quotas that a key counts for, the longest prefix first.
+    pub fn over(&self, key: &[u8]) -> Vec<&Quota> {
+        let (mut found, mut upper) = (vec![], Bound::Included(key));
+        let last = |upper| self.by_prefix.range::<[u8], _>((Bound::Unbounded, upper)).next_back();
+        while let Some((prefix, quota)) = last(upper) {
+            // Every earlier prefix of the key is a prefix of the common bytes.
+            let common = prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
+            upper = Bound::Included(&key[..common]);
+            if common == prefix.len() {
+                found.push(quota);
+                upper = Bound::Excluded(&key[..common]);
+            }
+        }
+        found
+    }
+
+    /// Returns the first quota whose keys are not all counted.
+    pub fn first_uncounted(&self) -> Option<&Quota> {
+        self.get(self.uncounted.first()?)
+    }
+
+    /// Returns true if one more quota fits.
+    pub(crate) fn has_room(&self) -> bool {
+        self.by_prefix.len() < QUOTAS_MAX
+    }
+
+    /// Adds a quota, or replaces that of its prefix.
+    pub(crate) fn set(&mut self, quota: Quota) {
+        self.changed.insert(Bytes::copy_from_slice(quota.prefix.begin()));
+        self.restore(quota);
+    }
+
+    /// Removes the quota of a prefix, if there is one.
+    pub(crate) fn remove(&mut self, prefix: &[u8]) {
+        self.uncounted.remove(prefix);
+        self.changed.extend(self.by_prefix.remove_entry(prefix).map(|(prefix, _)| prefix));
+    }
+
+    /// Counts a write, by the values before and after it.
+    pub(crate) fn note(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
+        let key = key.as_bytes();
+        let (before, after) = (Amount::of(key, before), Amount::of(key, after));
+        if before == after {
+            return;
+        }
+        let counting = self.over(key).into_iter().filter(|quota| quota.has_counted(key));
+        for quota in counting.cloned().collect::<Vec<_>>() {
+            self.set(Quota { used: quota.used.plus(after).minus(before), ..quota });
+        }
+    }
+
+    /// Counts all keys of all quotas again, while `goes_on` returns true. Returns the first quota whose use is another.
+    pub fn first_miscounted(
+        &self,
+        view: &dyn View,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<Option<&Quota>, HostError> {
+        for quota in self.iter() {
+            let mut found = Amount::default();
+            view.scan(&quota.prefix.prefix_range(), false, &mut |key, record| {
+                let is_counted = quota.has_counted(key);
+                found = found.plus(Amount::of(key, is_counted.then_some(&record.value)));
+                is_counted && goes_on()
+            })?;
+            if found != quota.used && goes_on() {
+                return Ok(Some(quota));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Takes the changes since the last time: prefixes, each with its quota unless the quota is gone.
+    pub fn take_changes(&mut self) -> Vec<(Bytes, Option<Quota>)> {
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        changed.map(|prefix| (prefix.clone(), self.get(&prefix).cloned())).collect()
+    }
+
+    /// Restores a stored quota.
+    pub fn restore(&mut self, quota: Quota) {
+        let prefix = Bytes::copy_from_slice(quota.prefix.begin());
+        match quota.cursor {
+            Some(_) => self.uncounted.insert(prefix.clone()),
+            None => self.uncounted.remove(&prefix),
+        };
+        self.by_prefix.insert(prefix, quota);
+    }
+}

@@ -1,0 +1,145 @@
+//! Quotas in apply. After each entry `Model::check` counts all keys again.
+
+use aspen_core::ids::{ShardId, Timestamp, TxnId};
+use aspen_core::limits::{QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
+use aspen_core::placement::ShardRouter;
+use aspen_core::protocol::{Command, Outcome};
+use aspen_core::refusal::Refusal;
+use aspen_core::state::{Amount, Quota, QuotaLimit, Quotas, State};
+use aspen_core::transaction::{Expiry, Transact, WriteOp};
+use aspen_core::two_phase::{Branch, Finish, Prepare};
+use proptest::prelude::*;
+
+use crate::shard::{Shard, delete, key, set};
+
+fn limit(shard: &mut Shard, prefix: &str, keys: u64, bytes: u64) -> Outcome {
+    let limit = Some(QuotaLimit { keys: Some(keys), bytes: Some(bytes) });
+    shard.run(Command::SetQuota { prefix: prefix.parse().unwrap(), limit })
+}
+
+fn used(shard: &Shard, prefix: &str) -> (u64, u64) {
+    let Amount { keys, bytes } = shard.model.resident().quotas.get(prefix.as_bytes()).unwrap().used;
+    (keys, bytes)
+}
+
+fn is_over(outcome: Outcome) -> bool {
+    matches!(outcome, Outcome::Refused(Refusal::OverQuota { .. }))
+}
+
+fn fits(shard: &mut Shard, writes: &[WriteOp]) -> bool {
+    !is_over(shard.transact(vec![], writes.to_vec()))
+}
+
+fn quota(prefix: &str, keys: u64) -> Quota {
+    let limit = QuotaLimit { keys: Some(keys), bytes: None };
+    Quota { prefix: prefix.parse().unwrap(), limit, used: Amount::default(), cursor: None }
+}
+
+#[test]
+fn quota_takes_its_last_key_and_byte_and_no_more() {
+    let shard = &mut Shard::new();
+    limit(shard, "a*", 2, 10);
+    assert!(fits(shard, &[set("a1", "123"), set("a2", "123"), set("b", "outside")]));
+    assert!(!fits(shard, &[set("c", ""), set("a2", "1234")]), "a byte");
+    assert!(!fits(shard, &[set("a2", ""), set("a3", "")]), "a key");
+    assert_eq!((used(shard, "a"), shard.numbers("c")), ((2, 10), None));
+    assert!(
+        fits(shard, &[set("a3", "too long"), set("a3", "123"), delete("a1")]),
+        "the end counts"
+    );
+    limit(shard, "a*", 0, 0);
+    assert!(fits(shard, &[set("a2", "321")]) && fits(shard, &[set("a2", "")]), "no growth");
+    shard.run(Command::SetQuota { prefix: "a*".parse().unwrap(), limit: None });
+    assert!(fits(shard, &[set("a4", "")]));
+}
+
+#[test]
+fn quota_binds_functions_and_gets_expired_keys_back() {
+    let shard = &mut Shard::new();
+    limit(shard, "*", 9, 4);
+    limit(shard, "lo*", 9, 99);
+    assert!(!is_over(shard.call("append")));
+    assert!(is_over(shard.call("append")), "the outer quota holds too");
+    assert!(fits(shard, &[WriteOp::Expire { key: key("log"), expiry: Expiry::After(5) }]));
+    shard.clock += 5;
+    shard.entry(None, Command::Tick);
+    assert_eq!((used(shard, ""), used(shard, "lo")), ((0, 0), (0, 0)));
+}
+
+#[test]
+fn quota_counts_old_keys_in_steps_while_they_change() {
+    let shard = &mut Shard::new();
+    for part in 0..9 {
+        shard.transact(vec![], (0..1000).map(|n| set(&format!("a{part}{n:03}"), "")).collect());
+    }
+    limit(shard, "a*", u64::MAX, u64::MAX);
+    assert_eq!(used(shard, "a").0, QUOTA_COUNT_KEYS_MAX);
+    // Before the cursor, at the cursor, behind the cursor.
+    assert!(fits(shard, &[delete("a4095"), delete("a4096"), set("a8999", "1"), set("a9", "")]));
+    for _ in 0..2 {
+        assert_eq!(shard.model.resident().next_due(), Some(Timestamp::default()));
+        shard.entry(None, Command::Tick);
+    }
+    assert_eq!(shard.model.resident().quotas.first_uncounted(), None);
+    assert_eq!(used(shard, "a"), (8999, 8998 * 5 + 1 + 2));
+}
+
+#[test]
+fn quota_keeps_room_for_a_prepare_until_its_end() {
+    let txn = |nonce| TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
+    let prepare = |shard: &mut Shard, nonce, key| {
+        let otherwise = Some(vec![set(key, "").into(), set(&format!("b{nonce}"), "").into()]);
+        let part = Transact { otherwise, ..Transact::default() };
+        shard.entry(None, Command::Prepare(Prepare { txn: txn(nonce), part }))
+    };
+    for branch in [None, Some(Branch::Otherwise)] {
+        let shard = &mut Shard::new();
+        limit(shard, "a*", 2, 99);
+        assert!(matches!(prepare(shard, 1, "a1"), Outcome::Prepared(_)));
+        assert!(fits(shard, &[set("a2", "")]));
+        assert!(!fits(shard, &[set("a3", "")]) && is_over(prepare(shard, 2, "a3")));
+        assert!(matches!(prepare(shard, 1, "a1"), Outcome::Prepared(_)), "a repeat");
+        shard.entry(
+            None,
+            Command::Finish(Finish { txn: txn(1), prepare_id: None, branch, time: None }),
+        );
+        assert_eq!(fits(shard, &[set("a3", "")]), branch.is_none());
+        assert_eq!(used(shard, "a").0, 2);
+    }
+}
+
+#[test]
+fn quotas_of_a_shard_are_bounded() {
+    let shard = &mut Shard::new();
+    for number in (0..QUOTAS_MAX).chain([0]) {
+        assert_eq!(limit(shard, &format!("{number}*"), 1, 1), Outcome::QuotaSet);
+    }
+    assert_eq!(limit(shard, "a*", 1, 1), Outcome::Refused(Refusal::TooManyQuotas));
+}
+
+#[test]
+fn quota_with_a_wrong_count_is_found() {
+    let (shard, mut quotas) = (&mut Shard::new(), Quotas::default());
+    assert!(fits(shard, &[set("b", "")]));
+    ["a*", "b*"].into_iter().for_each(|prefix| quotas.restore(quota(prefix, 1)));
+    assert_eq!(quotas.first_miscounted(&shard.model, &|| true).unwrap(), Some(&quota("b*", 1)));
+}
+
+proptest! {
+    #[test]
+    fn quotas_over_a_key_are_those_of_its_prefixes(prefixes in prop::collection::btree_set("[ab]{0,4}", 0..12), key in "[ab]{1,5}") {
+        let mut quotas = Quotas::default();
+        prefixes.iter().for_each(|prefix| quotas.restore(quota(&format!("{prefix}*"), 1)));
+        let wanted = prefixes.iter().rev().filter(|prefix| key.starts_with(*prefix));
+        let found = quotas.over(key.as_bytes());
+        prop_assert!(found.iter().map(|quota| quota.prefix.begin()).eq(wanted.map(String::as_bytes)));
+    }
+
+    #[test]
+    fn quota_is_the_sum_of_its_shares(limit in any::<u64>(), shards in 1..=256u16) {
+        let router = ShardRouter::new(shards).unwrap();
+        let share = |prefix, shard| quota(prefix, limit).share(router, shard).keys.unwrap();
+        prop_assert_eq!(router.all().map(|shard| share("a*", shard)).sum::<u64>(), limit);
+        prop_assert_eq!(share("{a}*", router.shard(b"{a}")), limit);
+    }
+}

@@ -1,0 +1,82 @@
+//! Signed components: the signatures of each name, and the check before a name gets a component.
+//!
+//! Signatures are values of the system group, so a rollback needs no file. Promises that a name which a role may sign
+//! gets no component, by upload, alias or canary, without the signature of a principal that may sign the name at that
+//! time. Leaves out the components that the name has already: they go on.
+
+use aspen_core::access::{Permission, Signature};
+use aspen_core::ids::{ComponentHash, Name, Timestamp};
+use aspen_core::key::Pattern;
+use aspen_core::limits::SIGNATURES_MAX;
+use aspen_core::protocol::{Command, ErrorReply, Response, Upload};
+use aspen_net::PeerId;
+
+use crate::context::NodeContext;
+use crate::system;
+
+/// Keeps a signature, if a publisher of the name made it. A name that demands no signature keeps none.
+pub async fn add_signature(
+    node: &NodeContext,
+    name: &Name,
+    signature: &Signature,
+) -> Result<Response, ErrorReply> {
+    let Signature { component, publisher, bytes } = signature;
+    let message = Signature::message(name, *component);
+    if !PeerId::from_bytes(*publisher.as_bytes()).has_signed(message.as_bytes(), bytes) {
+        let reason = format!("the signature is not one of this component for the name {name}");
+        return Err(ErrorReply::Invalid { reason });
+    }
+    if demands_signature(node, name) {
+        must_have_publisher(node, name, std::slice::from_ref(signature))?;
+        let add = |kept: &mut Vec<Signature>| {
+            kept.retain(|other| other != signature);
+            kept.push(signature.clone());
+            kept.drain(..kept.len().saturating_sub(SIGNATURES_MAX));
+            Ok(true)
+        };
+        system::update(node, &key_of(name), add).await?;
+    }
+    Ok(Response::SignatureAdded)
+}
+
+/// Fails if a command gives a name a component without the signature that the name demands.
+pub async fn check_signature(node: &NodeContext, command: &Command) -> Result<(), ErrorReply> {
+    let (name, component) = match command {
+        Command::Upload(Upload { name, bytes }) => (name, ComponentHash::of(bytes)),
+        Command::FinishUpload { name, component }
+        | Command::Point { name, component }
+        | Command::Canary { name, canary: Some((component, _)) } => (name, *component),
+        _ => return Ok(()),
+    };
+    if !demands_signature(node, name) {
+        return Ok(());
+    }
+    let mut kept = system::latest::<Vec<Signature>>(node, &key_of(name)).await?.value;
+    kept.retain(|signature| signature.component == component);
+    must_have_publisher(node, name, &kept)
+}
+
+fn demands_signature(node: &NodeContext, name: &Name) -> bool {
+    node.access().grants().read(|list| list.demands_signature(name))
+}
+
+/// Fails unless one of the signatures is by a principal that may sign the name now.
+fn must_have_publisher(
+    node: &NodeContext,
+    name: &Name,
+    signatures: &[Signature],
+) -> Result<(), ErrorReply> {
+    let sign = Permission::Sign(Pattern::of_name(name.as_str()));
+    node.access().grants().read(|list| {
+        let publishers = list.holders(&sign, Timestamp::new(node.clock().now_ms()));
+        if publishers.iter().any(|(_, key)| signatures.iter().any(|it| it.publisher == *key)) {
+            return Ok(());
+        }
+        let publishers = publishers.into_iter().map(|(name, _)| name.clone()).collect();
+        Err(ErrorReply::Unsigned { name: name.clone(), publishers })
+    })
+}
+
+fn key_of(name: &Name) -> String {
+    format!("signatures/{name}")
+}

@@ -1,0 +1,66 @@
+//! The steps around a request that changes the cluster: rights, names, schedules, members, limits.
+//!
+//! Promises that such a request is done only if all nodes can follow, with the signature that its name demands, and after
+//! the audit log has the request. Leaves out permissions, which `serve.rs` has checked.
+
+use aspen_core::access::Grant;
+use aspen_core::codec::decode;
+use aspen_core::ids::Caller;
+use aspen_core::placement::PlacementChange;
+use aspen_core::protocol::{ErrorReply, Outcome, Request, Response};
+use aspen_core::refusal::Refusal;
+use aspen_net::Origin;
+
+use crate::authorization::{audit, check_signature, use_join};
+use crate::context::NodeContext;
+use crate::protocol;
+
+/// Fails unless the change may be made now. `what` is the change in words.
+pub async fn before(
+    node: &NodeContext,
+    from: Origin,
+    grant: &Grant,
+    request: &Request,
+    what: &str,
+) -> Result<(), ErrorReply> {
+    if protocol::needs_newest(request) {
+        protocol::require_newest(node).await?;
+    }
+    match request {
+        Request::Write { command, .. } => check_signature(node, command).await?,
+        Request::Place(PlacementChange::AddNode { address }) if !grant.is_admin() => {
+            use_join(node, Caller::new(*from.id.as_bytes()), address).await?;
+        }
+        _ => {}
+    }
+    if audit::is_on(node) || matches!(request, Request::ChangeAccess(_)) {
+        audit::record_change(node, from, what).await?;
+    }
+    Ok(())
+}
+
+/// Tells the audit log if the change was refused.
+pub async fn after(
+    node: &NodeContext,
+    from: Origin,
+    what: &str,
+    answer: &Result<Response, ErrorReply>,
+) {
+    use ErrorReply::{BadComponent, Invalid, NotFound, Unsigned};
+    let reason = match answer {
+        Err(error @ (Invalid { .. } | NotFound { .. } | BadComponent { .. } | Unsigned { .. })) => {
+            error.to_string()
+        }
+        Ok(Response::Outcome(outcome)) => match decode(outcome) {
+            // An upload in parts begins with this refusal on every shard.
+            Ok(Outcome::Refused(Refusal::ComponentUnknown)) => return,
+            Ok(Outcome::Refused(refusal)) if !refusal.is_transient() => refusal.to_string(),
+            _ => return,
+        },
+        _ => return,
+    };
+    if audit::is_on(node) {
+        // The client gets its answer in any case.
+        let _ = audit::record_change(node, from, &format!("not done: {what}: {reason}")).await;
+    }
+}

@@ -1,0 +1,60 @@
+//! Keys come and go under a quota that has room for few of them, on one shard and across shards.
+//!
+//! No shard ever holds more than its share, and in the end the count equals the keys.
+
+use aspen_client::{Amount, Client, KeyRange, QuotaLimit, ScanOptions};
+
+use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+
+const KEYS: u64 = 48;
+const LIMIT: QuotaLimit = QuotaLimit { keys: Some(12), bytes: Some(400) };
+
+pub async fn prepare(client: &Client) {
+    let prefix = "quota/*".parse().expect("it is a pattern");
+    insist(|| client.set_quota(&prefix, Some(LIMIT))).await;
+}
+
+pub fn start(site: &Site<'_>) -> WorkUnderWay {
+    let clients = (0..4).map(|_| site.client(work)).collect();
+    let check = |client: Client| -> aspen_net::BoxFuture<()> {
+        Box::pin(async move {
+            let stored = async || {
+                let scan = || client.scan(KeyRange::prefix("quota/"), ScanOptions::default());
+                insist(scan).await
+            };
+            // A write of unknown outcome may still come.
+            loop {
+                let (items, quotas) = (stored().await, insist(|| client.quotas()).await);
+                if items == stored().await {
+                    let each = items
+                        .iter()
+                        .map(|it| Amount::of(it.key.as_bytes(), Some(&it.record.value)));
+                    let sum = each.fold(Amount::default(), Amount::plus);
+                    return assert_eq!(
+                        quotas[0].used, sum,
+                        "quotas: the count is not that of the keys"
+                    );
+                }
+            }
+        })
+    };
+    WorkUnderWay { clients, check: Box::new(check) }
+}
+
+async fn work(worker: Worker) {
+    let key = || format!("quota/{}", rand::random_range(0..KEYS));
+    let value = || vec![7; rand::random_range(0..48)];
+    while worker.goes_on().await {
+        let txn = worker.client.transaction();
+        let txn = match rand::random_range(0..3) {
+            0 => txn.write(key(), value()),
+            1 => txn.write(key(), value()).write(key(), value()),
+            _ => txn.delete(key()).delete(key()).delete(key()),
+        };
+        if let Err(error) = txn.commit().await {
+            worker.note(format_args!("writes nothing: {error}"));
+        } else if let Ok(quotas) = worker.client.quotas().await {
+            assert!(quotas[0].fullest_percent <= 100, "quotas: a shard holds more than its share");
+        }
+    }
+}
