@@ -98,9 +98,10 @@ language-toolchains:
 # The programs that read a node's figures in production, from Debian. Without them the tests leave their part out.
 monitoring-tools:
 	@command -v promtool >/dev/null && command -v prometheus-node-exporter >/dev/null && command -v systemd-analyze >/dev/null \
+	&& command -v tmux >/dev/null \
 	|| { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-	       prometheus prometheus-node-exporter systemd >/dev/null 2>&1; } \
-	|| echo "no promtool, node_exporter or systemd-analyze: what they read is not tested"
+	       prometheus prometheus-node-exporter systemd tmux >/dev/null 2>&1; } \
+	|| echo "no promtool, node_exporter, systemd-analyze or tmux: what they read is not tested"
 
 # Functions are built for wasm32-unknown-unknown. Where rustup cannot add that target, Debian's
 # packages can build it from source (see host/aspen/src/build.rs).

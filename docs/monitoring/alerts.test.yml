@@ -58,3 +58,17 @@ tests:
             exp_annotations:
               summary: One commit of the log in a hundred takes more than 0.1 s on node 1.
               remedy: Every write waits for this disk. Look for other programs that use it.
+  - interval: 1m
+    input_series:
+      - series: aspen_backup_saved_timestamp_seconds
+        values: 0+60x10 600x10
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: AspenBackupBehind
+      - eval_time: 16m
+        alertname: AspenBackupBehind
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations:
+              summary: The followed backup lacks more than five minutes.
+              remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen retention`).

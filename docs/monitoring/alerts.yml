@@ -45,3 +45,9 @@ groups:
         annotations:
           summary: The clock of node {{ $labels.node }} is {{ $value }} s off those of most nodes.
           remedy: Set it, for instance by NTP.
+      - alert: AspenBackupBehind
+        expr: time() - aspen_backup_saved_timestamp_seconds > 300
+        labels: {severity: page}
+        annotations:
+          summary: The followed backup lacks more than five minutes.
+          remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen retention`).

@@ -10,7 +10,7 @@ use std::fmt;
 use std::path::Path;
 
 use aspen_core::function::{FunctionStatistics, Histogram};
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::protocol::{NodeMetrics, ReplicaStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text, text};
@@ -45,6 +45,13 @@ pub fn text_of(nodes: Vec<NodeMetrics>, form: Form) -> Result<String, fmt::Error
     Ok(text)
 }
 
+/// Returns the figure of a followed backup that has every change up to `time`, in the text format 0.0.4.
+pub fn text_of_backup(time: Timestamp) -> String {
+    let name = "aspen_backup_saved_timestamp_seconds";
+    let help = "The latest moment that a followed backup can restore.";
+    format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {}\n", time.get() / 1000)
+}
+
 /// Replaces a file that the textfile collector reads, whole: the collector may look at any time.
 pub fn replace_file(path: &Path, text: &str) -> std::io::Result<()> {
     // The collector reads names that end in `.prom`.
@@ -66,6 +73,7 @@ impl Collector for Nodes {
         self.disks(out)?;
         self.replicas(out)?;
         self.requests(out)?;
+        self.activity(out)?;
         self.functions(out)?;
         self.principals(out)
     }
@@ -169,6 +177,28 @@ impl Nodes {
         histograms(out, "log_commit_duration_seconds", help, commits)
     }
 
+    fn activity(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let each = || self.0.iter().map(|node| (of(node), &node.activity));
+        let help = "Time of each flush of a state's memtables to its file.";
+        histograms(out, "flush_duration_seconds", help, each().map(|(of, it)| (of, &it.flushes)))?;
+        let help = "Time of each copy of a state for a snapshot.";
+        let snapshots = each().map(|(of, it)| (of, &it.snapshots));
+        histograms(out, "snapshot_duration_seconds", help, snapshots)?;
+        let help = "Time by which a watch is behind its shard, at the end of each page of changes.";
+        histograms(out, "watch_lag_seconds", help, each().map(|(of, it)| (of, &it.watch_lag)))?;
+        let peers = each().flat_map(|(of, it)| {
+            it.peer_lag.iter().map(move |(peer, lag)| {
+                (with(of.clone(), "peer", peer.get().to_string()), *lag as f64)
+            })
+        });
+        gauges(
+            out,
+            "peer_lag_entries",
+            "Entries that a peer lacks, of the shards that the node leads.",
+            peers,
+        )
+    }
+
     fn disks(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let parts = |node: &NodeMetrics| {
             let disk = node.disk;
@@ -245,6 +275,7 @@ impl Nodes {
     /// Writes the figures of functions by the names that point to their components, or by a hash.
     fn functions(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let mut calls = vec![];
+        let mut fuel: BTreeMap<Labels, u64> = BTreeMap::new();
         let mut times: BTreeMap<Labels, Histogram> = BTreeMap::new();
         for node in &self.0 {
             let mut ends: BTreeMap<Labels, u64> = BTreeMap::new();
@@ -261,12 +292,14 @@ impl Nodes {
                 for (end, count) in counts {
                     *ends.entry(with(labels.clone(), "end", end)).or_default() += count;
                 }
+                *fuel.entry(labels.clone()).or_default() += function.fuel.sum();
                 times.entry(labels).or_default().add(&function.micros);
             }
             calls.extend(ends);
         }
         let help = "Calls that the node has applied; each replica of a shard applies them.";
         counters(out, "function_calls", help, calls)?;
+        counters(out, "function_fuel", "Fuel of those calls, but for faults.", fuel)?;
         let help = "Time that the node took to apply a call.";
         let times = times.iter().map(|(labels, micros)| (labels.clone(), micros));
         histograms(out, "function_duration_seconds", help, times)

@@ -31,6 +31,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         | Request::Disk
         | Request::Statistics { .. }
         | Request::Usage
+        | Request::Activity
         | Request::Metrics => grant.must(Permission::Observe),
         Request::ChangeLog { .. } => {
             either(grant.must(Permission::Observe), grant.must(Permission::Backup))
@@ -178,6 +179,7 @@ pub fn shown(grant: &Grant, caller: Caller, mut response: Response) -> Response 
                     .any(|may| grant.allows(&may(quota.prefix.clone())))
             });
         }
+        Response::Activity(it) => it.hot_keys.retain(|(key, _)| grant.read(key).is_ok()),
         Response::Notes(notes) => notes.retain(|note| is_shown(grant, caller, note)),
         Response::Lease(Some(lease)) => lease.keys.retain(|key| grant.read(key).is_ok()),
         Response::Query(reply) => hide_keys(grant, reply),

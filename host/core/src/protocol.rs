@@ -19,7 +19,7 @@ pub use info::{
     ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo, LeasePage,
     NodeStatus, ReplicaStatus, ViewInfo,
 };
-pub use metrics::{NodeMetrics, RequestKind, RequestMetrics};
+pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use outcome::{Outcome, OutcomeKind};
 pub use page::{ChangesPage, Item, Page};
 pub use request::{At, ChangesFrom, ChangesRequest, Consistency, Query, Request, ScanRequest};

@@ -10,6 +10,7 @@ mod attempts;
 mod figures;
 mod find;
 mod grants;
+mod hot_keys;
 mod member_transport;
 mod node_context;
 mod opener;

@@ -75,6 +75,9 @@ pub const AUDIT_WAITING_MAX: usize = 32;
 /// Milliseconds in which the same change again is no new event: a change comes once for each shard, and for each attempt.
 pub const AUDIT_REPEAT_MS: u64 = 60_000;
 
+/// Keys whose conflicts a node counts: a key with more than one conflict in so many is surely among them.
+pub const HOT_KEYS_MAX: usize = 64;
+
 /// Events in one answer: below 1 MB.
 pub const AUDIT_PAGE_EVENTS: usize = 1000;
 

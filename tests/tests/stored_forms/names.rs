@@ -17,8 +17,9 @@ use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas};
 use aspen_core::protocol::{
     At, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, Command, ComponentInfo,
     ComponentPart, Consistency, DiskUse, DryRun, Entry, ErrorReply, Item, LeaseInfo, LeasePage,
-    NodeMetrics, NodeStatus, Outcome, Page, Query, QueryReply, Rehearsal, ReplicaStatus, Request,
-    Response, RestoredPart, ScanRequest, ScanToken, Upload, UploadPart, ViewInfo, WatchToken,
+    NodeActivity, NodeMetrics, NodeStatus, Outcome, Page, Query, QueryReply, Rehearsal,
+    ReplicaStatus, Request, Response, RestoredPart, ScanRequest, ScanToken, Upload, UploadPart,
+    ViewInfo, WatchToken,
 };
 use aspen_core::refusal::{QuotaUnit, Refusal};
 use aspen_core::state::{
@@ -57,7 +58,7 @@ fn lines() -> String {
         WatchToken ChangeLog ChangeLogStatus Retention FinishWithoutTime At
         RestoredPart LeasePage ComponentPart Rehearsal AccessList Principal AccessEvent
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
-        AuditEvent AuditKind CallerPrincipal
+        AuditEvent AuditKind CallerPrincipal NodeActivity
     }
 }
 

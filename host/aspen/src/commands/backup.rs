@@ -1,5 +1,6 @@
 //! `aspen backup` and `aspen restore`: everything of a cluster, out and in again.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -19,9 +20,11 @@ use serde_json::json;
 use crate::backup::{
     self, BackupError, Files, FollowOptions, Followed, Keys, RestoreOptions, Totals, moments,
 };
+use crate::commands::metrics::must_be_free;
 use crate::commands::serving::{compile_apart, keep_files_private};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
+use crate::metrics::{replace_file, text_of_backup};
 use crate::print::{exact_time, say, size, tell};
 use crate::server::random_cluster;
 
@@ -92,6 +95,9 @@ pub struct Follow {
     /// Remove what only older moments need [default: keep everything]
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub keep: Option<Duration>,
+    /// Keep the latest saved moment in this file, for the textfile collector of Prometheus' node_exporter.
+    #[arg(long, value_name = "FILE")]
+    pub metrics_file: Option<PathBuf>,
     #[command(flatten)]
     pub copying: Copying,
     /// Print a line of JSON for whatever is saved.
@@ -200,7 +206,11 @@ async fn make(
 /// Makes a backup that goes on.
 async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     keep_files_private();
-    let Follow { folder, every, whole_every, keep, copying, json } = options;
+    let Follow { folder, every, whole_every, keep, metrics_file, copying, json } = options;
+    metrics_file.as_deref().map(must_be_free).transpose()?;
+    // Changes restore nothing before the first whole backup.
+    let has_base =
+        Cell::new(backup::ranges(&copying.files(folder)).is_ok_and(|all| !all.is_empty()));
     let (every, base_every, keep, rate) = (*every, *whole_every, *keep, copying.rate);
     let follow = FollowOptions { every, base_every, keep, rate };
     let bar = Bar::new("copied");
@@ -208,6 +218,11 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
         Followed::Copied(size) => bar.add(size),
         Followed::Until { time, change_sets } => {
             bar.bar.set_message(format!("everything up to {} is saved", exact_time(time)));
+            if let Some(file) = metrics_file.as_ref().filter(|_| has_base.get())
+                && let Err(error) = replace_file(file, &text_of_backup(time))
+            {
+                eprintln!("aspen: warning: cannot write {}: {error}", file.display());
+            }
             if *json {
                 // Whoever reads the lines may be gone; the backup goes on.
                 let _ =
@@ -215,6 +230,7 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
             }
         }
         Followed::Base(manifest) => {
+            has_base.set(true);
             let (Totals { keys, bytes }, time) = (manifest.totals(), manifest.time);
             let at = exact_time(Timestamp::new(time));
             let text = format!("whole backup: {keys} keys, {}, as of {at}", size(bytes));

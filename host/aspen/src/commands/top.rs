@@ -9,12 +9,12 @@ mod screen;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use aspen_client::Client;
+use aspen_client::{CallNote, Client, LogPosition};
 use clap::Args;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio_real::signal::unix::{SignalKind, signal};
 use tokio_real::sync::mpsc;
-use tokio_real::time::sleep;
+use tokio_real::time::{sleep, timeout};
 use tokio_real::{self as tokio};
 
 use crate::commands::connect::{answers, one_look};
@@ -33,6 +33,12 @@ pub struct Top {
 
 /// The time between the first two looks, which the first rates are of.
 const FIRST_WAIT: Duration = Duration::from_millis(300);
+
+/// The time that log lines may take: a shard without a leader must not hold the other figures up.
+const LOG_WAIT: Duration = Duration::from_secs(1);
+
+/// Calls whose log lines are shown.
+const NOTES_MAX: usize = 200;
 
 /// Shows the cluster until a key ends it.
 pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
@@ -57,7 +63,30 @@ pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
 async fn look(client: &Client) -> Result<Look, Failure> {
     let (info, asked) = (client.cluster().await?, answers(client.metrics().await)?);
     let nodes = asked.into_iter().filter_map(|(_, node)| node.ok()).collect();
-    Ok(Look { at: Instant::now(), info, nodes })
+    Ok(Look { at: Instant::now(), info, nodes, notes: vec![] })
+}
+
+/// The latest calls that logged or faulted.
+#[derive(Default)]
+struct CallLog {
+    notes: Vec<CallNote>,
+    position: LogPosition,
+    is_denied: bool,
+}
+
+impl CallLog {
+    /// Adds the new calls. A client without the permission asks once: each refusal goes into the audit log.
+    async fn read_on(&mut self, client: &Client) {
+        if self.is_denied {
+            return;
+        }
+        match timeout(LOG_WAIT, client.logs(None, &mut self.position)).await {
+            Ok(Ok(notes)) => self.notes.extend(notes),
+            Ok(Err(error)) => self.is_denied = error.is_denied(),
+            Err(_) => {}
+        }
+        self.notes.drain(..self.notes.len().saturating_sub(NOTES_MAX));
+    }
 }
 
 async fn show(
@@ -78,9 +107,11 @@ async fn show(
     let (told, mut looks) = mpsc::channel(1);
     let asks = async {
         sleep(FIRST_WAIT).await;
+        let mut log = CallLog::default();
         loop {
+            let (looked, ()) = tokio::join!(one_look(look(client)), log.read_on(client));
             // The receiver lives as long as this.
-            let _ = told.send(one_look(look(client)).await).await;
+            let _ = told.send(looked.map(|look| Look { notes: log.notes.clone(), ..look })).await;
             sleep(every).await;
         }
     };

@@ -287,3 +287,16 @@ fn process_backup_that_is_encrypted_needs_its_key() {
         assert_eq!(files.unwrap().status.code(), Some(1));
     }
 }
+
+#[test]
+fn process_backup_that_is_followed_tells_monitoring_how_far_it_is() {
+    let node = Node::start(1);
+    let file = node.file("backup.prom");
+    let follower = Follower::start(&node, Path::new(&node.file("all")), &["--metrics-file", &file]);
+    follower.whole();
+    let (time, _) = moment(&node);
+    follower.until(time);
+    let text = std::fs::read_to_string(file).unwrap();
+    let seconds = text.trim_end().rsplit_once("\naspen_backup_saved_timestamp_seconds ").unwrap().1;
+    assert!((0..600).contains(&(seconds.parse::<u64>().unwrap() - time.get() / 1000)), "{text}");
+}

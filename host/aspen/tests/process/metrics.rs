@@ -66,6 +66,7 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
     ok(&["call", "bank", "open", "--key", "account/ada", "ada", "100"]);
     ok(&["put", "a", "1"]);
     assert_eq!(run(&dir, &["txn", "read a absent", "set a 2"]).0, 5);
+    ok(&["versions", "a"]);
     ok(&["access", "role", "reader", "read"]);
 
     let text = ok(&["metrics"]);
@@ -75,6 +76,8 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
         "aspen_requests_total{node=\"1\",kind=\"write\",end=\"conflict\"} 1",
         "aspen_request_duration_seconds_bucket{node=\"1\",kind=\"call\",le=\"+Inf\"} 1",
         "aspen_function_calls_total{node=\"1\",component=\"bank\",function=\"open\",end=\"returned\"} 1",
+        "aspen_function_fuel_total{node=\"1\",component=\"bank\",function=\"open\"}",
+        "aspen_watch_lag_seconds_count{node=\"1\"} 1",
         "aspen_principal_requests_total{node=\"1\",principal=\"founder\"}",
     ] {
         assert!(text.contains(line), "{line} in {text}");
@@ -125,7 +128,7 @@ fn process_metrics_of_alerts_and_dashboard_exist() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("node");
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);
-    let text = run(&dir, &["metrics"]).1;
+    let text = aspen::metrics::text_of_backup(Default::default()) + &run(&dir, &["metrics"]).1;
     server.interrupt();
     let known = families(&text);
     let read = |name: &str| std::fs::read_to_string(Path::new(MONITORING).join(name)).unwrap();

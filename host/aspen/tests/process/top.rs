@@ -2,8 +2,9 @@
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use crate::server::{ASPEN, path, run};
+use crate::server::{ASPEN, is_here, path, run};
 use crate::txn::Node;
 
 #[test]
@@ -30,4 +31,86 @@ fn process_top_shows_the_cluster_on_a_terminal_and_leaves_it() {
     // The end of its own screen: mode 1049 of xterm's control sequences.
     read("\x1b[?1049l");
     assert!(script.wait().unwrap().success());
+}
+
+/// A terminal of 80 columns and 24 lines, by the socket of its tmux.
+struct Terminal(String);
+
+impl Terminal {
+    fn tmux(&self, args: &[&str]) -> String {
+        let mut tmux = Command::new("tmux");
+        tmux.args(["-S", &self.0, "-f", "/dev/null"]).args(args).env_remove("TMUX");
+        String::from_utf8(tmux.output().unwrap().stdout).unwrap()
+    }
+
+    /// Presses keys, and waits until the lines from the seventh on begin so. `?` stands for any character.
+    fn shows(&self, keys: &[&str], wanted: &[&str]) {
+        self.tmux(&[&["send-keys"], keys].concat());
+        let is_like = |(seen, wanted): (&str, &&str)| {
+            let mut both = seen.chars().zip(wanted.chars());
+            seen.len() == wanted.len() && both.all(|(seen, wanted)| [seen, '?'].contains(&wanted))
+        };
+        let begun = Instant::now();
+        loop {
+            let screen = self.tmux(&["capture-pane", "-p"]);
+            if screen.lines().count() == 24 && screen.lines().skip(6).zip(wanted).all(is_like) {
+                return;
+            }
+            assert!(begun.elapsed() < Duration::from_secs(60), "{wanted:#?} in\n{screen}");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        self.tmux(&["kill-server"]);
+    }
+}
+
+#[test]
+fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
+    if !is_here(Command::new("tmux").arg("-V").output().is_ok(), "tmux") {
+        return;
+    }
+    let node = Node::start(2);
+    std::fs::write(node.file("bank.wasm"), aspen_tests::guests::component("bank")).unwrap();
+    node.does(&format!("upload {} --name bank", node.file("bank.wasm")));
+    node.does("access reach bank none");
+    node.fails("call bank open --key account/a a 1", 7, "touched account/a");
+    for read in ["read hot version 7", "read hot version 7", "read cold version 7"] {
+        assert_eq!(node.run(&["txn", read]).0, 5);
+    }
+    let terminal = Terminal(node.file("tmux"));
+    terminal.tmux(&[
+        "new-session",
+        "-d",
+        "-x80",
+        "-y24",
+        ASPEN,
+        "--connect",
+        path(&node.dir),
+        "top",
+    ]);
+    terminal.shows(&[], &["[nodes] shards  replicas  functions  clients  conflicts  log"]);
+    let replicas = [
+        " nodes  shards [replicas] functions  clients  conflicts  log",
+        "node  shard   term  applied  to apply  keys  state",
+        "n1    s1         ?       ??         0     0  leads",
+        "",
+    ];
+    terminal.shows(&["Tab", "Down", "Enter"], &replicas);
+    let log = [
+        " nodes  shards  replicas  functions  clients  conflicts [log]",
+        "time       function   line",
+        "??:??:??Z  bank:open  fault: touched account/a, out of the reach that `aspen acc",
+    ];
+    terminal.shows(&["Tab", "Enter"], &log);
+    let conflicts = [
+        " nodes  shards  replicas  functions  clients [conflicts] log",
+        "per second  in all  key",
+        "         0       2  hot",
+        "         0       1  cold",
+    ];
+    terminal.shows(&["BTab"], &conflicts);
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::function::{FunctionStatistics, Histogram};
 use crate::ids::{ComponentHash, Name, NodeId};
+use crate::key::Key;
 use crate::protocol::info::{ClientUsage, DiskUse, ReplicaStatus};
 
 /// The figures of a node.
@@ -32,6 +33,24 @@ pub struct NodeMetrics {
     pub components: Vec<(Name, ComponentHash)>,
     /// The principals of the access list that have asked for something.
     pub clients: Vec<(Name, ClientUsage)>,
+    /// The answer to a request of its own, which older nodes do not know.
+    #[serde(skip)]
+    pub activity: NodeActivity,
+}
+
+/// The figures of a node's work in the background, and of its conflicts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeActivity {
+    /// Microseconds that each flush of the present replicas took.
+    pub flushes: Histogram,
+    /// Microseconds that the copy for each of their snapshots took.
+    pub snapshots: Histogram,
+    /// Microseconds of entry time by which the end of each page for a watch was behind its shard.
+    pub watch_lag: Histogram,
+    /// Entries that each peer lacks, of all shards that this node leads.
+    pub peer_lag: Vec<(NodeId, u64)>,
+    /// The keys with the most conflicts lately, each with its conflicts since it came into the list.
+    pub hot_keys: Vec<(Key, u64)>,
 }
 
 /// A kind of requests.

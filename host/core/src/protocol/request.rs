@@ -145,6 +145,8 @@ pub enum Request {
     AddSignature { name: Name, signature: Box<Signature> },
     /// Read a page of the audit log: events with a higher number than `after`. Any node.
     Audit { kind: AuditKind, after: u64 },
+    /// Get further figures of this node.
+    Activity,
 }
 
 /// A moment in the past of a shard.

@@ -16,7 +16,7 @@ use crate::protocol::info::{
     ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo, LeasePage,
     NodeStatus, ViewInfo,
 };
-use crate::protocol::metrics::NodeMetrics;
+use crate::protocol::metrics::{NodeActivity, NodeMetrics};
 use crate::protocol::outcome::Outcome;
 use crate::protocol::page::{ChangesPage, Page};
 use crate::refusal::Refusal;
@@ -113,6 +113,8 @@ pub enum Response {
     SignatureAdded,
     /// To `Audit`: events with their numbers, the oldest first.
     Audit(Vec<(u64, AuditEvent)>),
+    /// To `Activity`.
+    Activity(Box<NodeActivity>),
 }
 
 /// A call of the past that was made again, without effect.

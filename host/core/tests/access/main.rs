@@ -19,8 +19,8 @@ use aspen_core::ids::{
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
 use aspen_core::protocol::{
-    At, ChangesFrom, ChangesPage, ChangesRequest, Command, Consistency, DryRun, LeaseInfo, Outcome,
-    Query, QueryReply, Request, Response, ScanRequest, Upload, UploadPart,
+    At, ChangesFrom, ChangesPage, ChangesRequest, Command, Consistency, DryRun, LeaseInfo,
+    NodeActivity, Outcome, Query, QueryReply, Request, Response, ScanRequest, Upload, UploadPart,
 };
 use aspen_core::state::{FirstRun, NewSchedule, Retention};
 use aspen_core::transaction::{Expectation, Expiry, Operation, Read, Transact, WriteOp};
@@ -135,6 +135,7 @@ fn about_nodes() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Status, vec!["observe"]),
         (Request::Disk, vec!["observe"]),
         (Request::Usage, vec!["observe"]),
+        (Request::Activity, vec!["observe"]),
         (Request::Metrics, vec!["observe"]),
         (Request::Quotas { shard: SHARD }, vec![]),
         (Request::AddSignature { name: name("shop"), signature }, vec!["deploy:shop"]),
@@ -364,6 +365,12 @@ fn answer_has_only_what_its_client_may_see() {
         Response::Lease(Some(LeaseInfo { lease: LeaseId::new(1), ttl_ms: 1, left_ms: 1, keys }))
     };
     assert_eq!(see(lease(&["a1", "b1"])), lease(&["a1"]));
+
+    let activity = |keys: &[&str]| {
+        let hot_keys = keys.iter().map(|text| (key(text), 1)).collect();
+        Response::Activity(Box::new(NodeActivity { hot_keys, ..NodeActivity::default() }))
+    };
+    assert_eq!(see(activity(&["a1", "b1"])), activity(&["a1"]));
 
     let reply = |keys: &[&str]| {
         let reads = keys.iter().map(|text| (key(text), Version::new(1))).collect();

@@ -20,6 +20,8 @@ fn access_is_pinned() {
     check(Request::Access, "011f");
     check(Request::Usage, "0121");
     check(Request::Metrics, "0122");
+    check(Request::Activity, "0126");
+    check(Response::Activity(Box::default()), "01220000000000000000");
     let change = Request::ChangeAccess;
     let permissions = vec!["read:a*".parse().unwrap()];
     check(

@@ -34,8 +34,8 @@ pub fn lasts(node: &NodeContext, client: &KnownClient) -> Result<(), ErrorReply>
 
 /// Returns true for a question about the node itself.
 pub fn is_about_node(request: &Request) -> bool {
-    use Request::{Cluster, Disk, Metrics, Status, Usage};
-    matches!(request, Cluster | Status | Disk | Usage | Metrics)
+    use Request::{Activity, Cluster, Disk, Metrics, Status, Usage};
+    matches!(request, Cluster | Status | Disk | Usage | Metrics | Activity)
 }
 
 /// Fails while a client is over its budget. What keeps a client alive costs little and is always done.

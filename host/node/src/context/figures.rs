@@ -5,8 +5,11 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::function::Histogram;
-use aspen_core::protocol::{OutcomeKind, RequestKind, RequestMetrics};
+use aspen_core::key::Key;
+use aspen_core::protocol::{NodeActivity, OutcomeKind, RequestKind, RequestMetrics};
 use tokio::time::Instant;
+
+use super::hot_keys::HotKeys;
 
 /// The figures of each kind of requests, since the node started.
 pub struct RequestFigures {
@@ -15,6 +18,8 @@ pub struct RequestFigures {
     kinds: [Mutex<Figures>; RequestKind::ALL.len()],
     /// Requests that take longer, in microseconds, are logged.
     slow: AtomicU64,
+    hot_keys: Mutex<HotKeys>,
+    watch_lag: Mutex<Histogram>,
 }
 
 #[derive(Default)]
@@ -30,7 +35,8 @@ impl RequestFigures {
     /// Begins to count.
     pub fn new() -> RequestFigures {
         let (began, slow) = (Instant::now(), AtomicU64::new(u64::MAX));
-        RequestFigures { began, kinds: Default::default(), slow }
+        let (kinds, hot_keys, watch_lag) = Default::default();
+        RequestFigures { began, kinds, slow, hot_keys, watch_lag }
     }
 
     /// Lets requests that take `limit` or longer be logged.
@@ -65,6 +71,22 @@ impl RequestFigures {
         figures.micros.count(micros(took));
     }
 
+    /// Counts a conflict of a key.
+    pub fn note_conflict(&self, key: Key) {
+        lock(&self.hot_keys).note(key);
+    }
+
+    /// Counts a page for a watch, whose end is so far behind its shard.
+    pub fn note_watch_lag(&self, lag: Duration) {
+        lock(&self.watch_lag).count(micros(lag));
+    }
+
+    /// Returns the figures of conflicts and watches.
+    pub fn activity(&self) -> NodeActivity {
+        let (hot_keys, watch_lag) = (lock(&self.hot_keys).all(), lock(&self.watch_lag).clone());
+        NodeActivity { hot_keys, watch_lag, ..NodeActivity::default() }
+    }
+
     /// Returns the figures of each kind.
     pub fn all(&self) -> Vec<RequestMetrics> {
         let of = |(kind, figures): (RequestKind, &Mutex<Figures>)| {
@@ -79,6 +101,6 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn lock(figures: &Mutex<Figures>) -> MutexGuard<'_, Figures> {
+fn lock<T>(figures: &Mutex<T>) -> MutexGuard<'_, T> {
     figures.lock().expect("no panic while the lock is held")
 }

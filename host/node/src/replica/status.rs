@@ -3,7 +3,7 @@
 //! Promises a status at once, also of a replica that has failed or does not run yet. Leaves out how
 //! a wrong replica is found (`digest_check.rs`).
 
-use aspen_core::ids::{LogIndex, ShardId};
+use aspen_core::ids::{LogIndex, NodeId, ShardId};
 use aspen_core::protocol::ReplicaStatus;
 use aspen_store::Divergence;
 use openraft::async_runtime::WatchReceiver;
@@ -43,6 +43,17 @@ impl Replica {
             receiving: self.incoming.progress(),
             profile: state.header.profile,
         }
+    }
+
+    /// As the leader: returns the number of entries that each member lacks.
+    pub fn member_lag(&self) -> Vec<(NodeId, u64)> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (last, members) =
+            (metrics.last_log_index.unwrap_or(0), metrics.replication.iter().flatten());
+        members
+            .map(|(id, has)| (NodeId::new(*id), last.saturating_sub(has.map_or(0, |it| it.index))))
+            .collect()
     }
 
     /// Returns the status of a replica of `shard` that does not run yet, for `reason`.

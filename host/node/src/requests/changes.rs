@@ -50,6 +50,11 @@ pub async fn changes(node: &NodeContext, request: ChangesRequest) -> Result<Resp
             page => page?,
         };
         if !page.sets.is_empty() || page.more || Instant::now() >= until {
+            if let Some(last) = page.sets.last() {
+                let lag_ms =
+                    if page.more { replica.reader.entry_time().since(last.time) } else { 0 };
+                node.figures().note_watch_lag(Duration::from_millis(lag_ms));
+            }
             return Ok(Response::Changes(page));
         }
         let waited = wait(&replica, &request, page.through, until).await?;

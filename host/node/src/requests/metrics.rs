@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use aspen_core::codec::decode;
 use aspen_core::function::FunctionStatistics;
 use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::protocol::{
-    ClientUsage, ErrorReply, NodeMetrics, Outcome, OutcomeKind, Request, RequestKind, Response,
+    ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Outcome, OutcomeKind, Request, RequestKind,
+    Response,
 };
 
 use crate::context::NodeContext;
@@ -28,6 +30,32 @@ pub fn metrics(node: &NodeContext) -> NodeMetrics {
         functions: functions(node),
         components: components(node),
         clients: clients(node),
+        activity: activity(node),
+    }
+}
+
+/// Returns the figures of this node's work in the background, and of its conflicts.
+pub fn activity(node: &NodeContext) -> NodeActivity {
+    let (mut activity, mut peer_lag) = (node.figures().activity(), BTreeMap::new());
+    for replica in node.replicas() {
+        let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
+        activity.flushes.add(&flushes);
+        activity.snapshots.add(&snapshots);
+        for (member, lag) in replica.member_lag() {
+            *peer_lag.entry(member).or_default() += lag;
+        }
+    }
+    peer_lag.remove(&node.id());
+    NodeActivity { peer_lag: peer_lag.into_iter().collect(), ..activity }
+}
+
+/// Counts the keys of an answer that is a conflict.
+pub fn note_conflicts(node: &NodeContext, answer: &Result<Response, ErrorReply>) {
+    if let Ok(Response::Outcome(outcome)) = answer
+        && Outcome::kind_of(outcome) == OutcomeKind::Conflict
+        && let Ok(Outcome::Conflict { conflicts, .. }) = decode(outcome)
+    {
+        conflicts.into_iter().for_each(|conflict| node.figures().note_conflict(conflict.key));
     }
 }
 

@@ -29,7 +29,7 @@ use crate::replica::{Replica, failed};
 use crate::requests::administration;
 use crate::requests::changes::changes;
 use crate::requests::lease::leases;
-use crate::requests::metrics::{end_of, kind_of, metrics};
+use crate::requests::metrics::{activity, end_of, kind_of, metrics, note_conflicts};
 use crate::requests::present::with_present_addresses;
 use crate::requests::query::{query, query_past};
 use crate::requests::read::read;
@@ -63,6 +63,7 @@ pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Byte
             let took = begun.elapsed();
             span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "answered"));
             node.figures().note(kind, end_of(&result), took);
+            note_conflicts(node, &result);
             if let Some(function) = function
                 && kind != RequestKind::Watch
                 && node.figures().is_slow(took)
@@ -185,9 +186,8 @@ async fn answer(
     }
     // A large future that is rarely needed is boxed: it would be in that of every request.
     match request {
-        Request::Cluster | Request::Status | Request::Disk | Request::Usage | Request::Metrics => {
-            about_node(node, &request)
-        }
+        Request::Cluster | Request::Status | Request::Disk => about_node(node, &request),
+        Request::Usage | Request::Metrics | Request::Activity => about_node(node, &request),
         Request::Write { shard, request, command } => {
             write(node, from, shard, request, command, waits).await
         }
@@ -297,6 +297,7 @@ fn about_node(node: &NodeContext, request: &Request) -> Result<Response, ErrorRe
         Request::Status => Ok(Response::Status(status(node))),
         Request::Disk => Ok(Response::Disk(disk_use(node))),
         Request::Usage => Ok(Response::Usage(node.access().grants().usage())),
+        Request::Activity => Ok(Response::Activity(Box::new(activity(node)))),
         Request::Metrics => Ok(Response::Metrics(Box::new(metrics(node)))),
         _ => cluster(node).map(Response::Cluster),
     }
@@ -326,6 +327,7 @@ fn shard_of(request: &Request) -> Option<ShardId> {
         | Request::Access
         | Request::ChangeAccess(_)
         | Request::Usage
+        | Request::Activity
         | Request::Metrics => None,
     }
 }

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::AsyncRuntime;
@@ -41,9 +42,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let begun = shared.snapshot_due.begun();
         handle.request(|done| ApplyRequest::Flush { done }).await??;
         let copy = |shared: &Shared| {
-            let path = lock(&shared.live).file.path.clone();
+            let (path, begun) = (lock(&shared.live).file.path.clone(), Instant::now());
             let built = shared.snapshots.build(&path)?;
             state::sync(&path)?;
+            lock(&shared.snapshot_times).count(begun.elapsed().as_micros() as u64);
             Ok(built)
         };
         let built = on_disk(&shared, copy).await?;

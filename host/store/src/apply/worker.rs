@@ -218,6 +218,7 @@ impl ApplyWorker {
         let result = ended.and_then(|ended| match ended {
             FileResult::Flushed(reached) => {
                 lock(&self.shared.live).end_flush(reached);
+                lock(&self.shared.flush_times).count(self.flusher.elapsed().as_micros() as u64);
                 Ok(())
             }
             FileResult::Tidied => Ok(()),

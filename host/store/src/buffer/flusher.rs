@@ -14,6 +14,7 @@
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
@@ -54,6 +55,8 @@ pub struct Flusher {
     /// `None` while work is being done, and after a panic in it.
     file: Option<SqliteState>,
     running: Option<RunningTask>,
+    /// The begin of the latest work.
+    begun: Instant,
     // In this order they are dropped: without senders the worker ends, then it is waited for.
     tasks: mpsc::Sender<FileTask>,
     worker: Option<Worker>,
@@ -76,12 +79,20 @@ impl Flusher {
     /// Makes a flusher without a worker: the receiver of the tasks runs them.
     pub fn unattended(file: SqliteState) -> (Self, mpsc::Receiver<FileTask>) {
         let (tasks, receiver) = mpsc::channel(1);
-        (Self { file: Some(file), running: None, tasks, worker: None }, receiver)
+        (
+            Self { file: Some(file), running: None, begun: Instant::now(), tasks, worker: None },
+            receiver,
+        )
     }
 
     /// Returns true if a flush runs, or other work on the file.
     pub fn is_running(&self) -> bool {
         self.running.is_some()
+    }
+
+    /// Returns the time since the latest work began.
+    pub fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
     }
 
     /// Starts a flush; no work may run.
@@ -97,6 +108,7 @@ impl Flusher {
 
     fn begin(&mut self, work: FileWork, interrupt: Option<InterruptHandle>) {
         let (sender, done) = oneshot::channel();
+        self.begun = Instant::now();
         self.running = Some(RunningTask { interrupt, done });
         if let Some(file) = self.file.take() {
             // It cannot be full, for one task runs at a time. If nobody receives, `done` says so.

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use aspen_core::digest::Digest;
-use aspen_core::function::{CallNote, FunctionStatistics};
+use aspen_core::function::{CallNote, FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
 use aspen_core::state::{Header, Resident, State, Verification};
 use aspen_core::view::{HostError, View};
@@ -187,6 +187,11 @@ impl StateReader {
     /// Returns figures of each function that this replica called since it was opened.
     pub fn statistics(&self) -> Vec<FunctionStatistics> {
         self.shared.calls.statistics()
+    }
+
+    /// Returns the microseconds of each flush, and of the copy for each snapshot.
+    pub fn flush_and_snapshot_times(&self) -> (Histogram, Histogram) {
+        (lock(&self.shared.flush_times).clone(), lock(&self.shared.snapshot_times).clone())
     }
 
     /// Returns how far the hash of the state as of an entry is, which a [`Command::Verify`] asked for.

@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use aspen_core::function::Histogram;
 use aspen_core::view::HostError;
 use rusqlite::Connection;
 use tokio::sync::Notify;
@@ -33,6 +34,10 @@ pub struct Shared {
     /// Connections for the next reads, each with the number of its file.
     idle: Mutex<Vec<(u64, Connection)>>,
     pub calls: CallRecorder,
+    /// Microseconds that each flush took.
+    pub flush_times: Mutex<Histogram>,
+    /// Microseconds that the copy for each snapshot took.
+    pub snapshot_times: Mutex<Histogram>,
     pub verifications: Verifications,
     /// Told after each batch. One task at a time waits for it.
     pub changed: Notify,
@@ -59,6 +64,8 @@ impl Shared {
             copying,
             idle,
             calls,
+            flush_times: Mutex::default(),
+            snapshot_times: Mutex::default(),
             verifications,
             changed,
         }

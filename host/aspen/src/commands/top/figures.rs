@@ -6,20 +6,22 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use aspen_core::function::{FunctionStatistics, Histogram};
-use aspen_core::ids::NodeId;
+use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, Histogram};
+use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::protocol::{
     ClientUsage, ClusterInfo, NodeMetrics, NodeStatus, ReplicaStatus, RequestKind,
 };
 
 use crate::commands::diagnosis::Diagnosis;
-use crate::print::size;
+use crate::print::{size, time};
 
 /// The answers of all nodes at a moment.
 pub struct Look {
     pub at: Instant,
     pub info: ClusterInfo,
     pub nodes: Vec<NodeMetrics>,
+    /// The latest calls that logged or faulted, the oldest first.
+    pub notes: Vec<CallNote>,
 }
 
 /// Everything that the screen can show.
@@ -29,7 +31,7 @@ pub struct Figures {
     pub headline: String,
     /// Of each kind of requests: its name, requests per second, and the microseconds of the slowest in a hundred.
     pub requests: Vec<(&'static str, f64, u64)>,
-    /// Nodes, shards, functions, clients.
+    /// Nodes, shards, replicas, functions, clients, conflicts, log.
     pub tables: Vec<Table>,
 }
 
@@ -106,9 +108,64 @@ impl Figures {
         Figures {
             headline: headline(&Diagnosis { info: &now.info, nodes: statuses.iter().collect() }),
             requests: RequestKind::ALL.iter().map(|kind| change.requests(*kind)).collect(),
-            tables: vec![change.nodes(), change.shards(), change.functions(), change.clients()],
+            tables: vec![
+                change.nodes(),
+                change.shards(),
+                replicas(now),
+                change.functions(),
+                change.clients(),
+                change.conflicts(),
+                log(now),
+            ],
         }
     }
+}
+
+/// Returns the nodes that a shard's replicas move to; nothing if none moves.
+fn moves_to(info: &ClusterInfo, shard: ShardId) -> String {
+    let moving =
+        info.placement.shards.get(usize::from(shard.get())).filter(|it| it.now != it.target);
+    moving.iter().flat_map(|it| &it.target).map(|node| format!("{node} ")).collect()
+}
+
+fn replicas(look: &Look) -> Table {
+    let row = |node: NodeId, replica: &ReplicaStatus| {
+        let state = match (&replica.failed, replica.receiving) {
+            (_, Some((has, of))) => format!("receives {} of {}", size(has), size(of)),
+            (Some(reason), _) => reason.clone(),
+            _ if replica.leader == Some(node) => "leads".into(),
+            _ => "follows".into(),
+        };
+        let (applied, last) = (replica.applied.get(), replica.last.get());
+        let counts = [replica.term, applied, last.saturating_sub(applied), replica.keys];
+        let names = [Cell::text(node), Cell::text(replica.shard)].into_iter();
+        names
+            .chain(counts.map(|count| Cell::count(count as usize)))
+            .chain([Cell::text(state)])
+            .collect()
+    };
+    let rows = look.nodes.iter().flat_map(|node| node.replicas.iter().map(|it| row(node.node, it)));
+    let columns = &["node", "shard", "term", "applied", "to apply", "keys", "state"];
+    Table { name: "replicas", columns, rows: rows.collect() }
+}
+
+/// Returns the log lines and faults of calls, the latest first.
+fn log(look: &Look) -> Table {
+    let mut rows = vec![];
+    for note in &look.notes {
+        let fault = match &note.ended {
+            CallEndKind::Faulted(fault) => Some(format!("fault: {fault}")),
+            _ => None,
+        };
+        let (at, function) = (time(note.time), format!("{}:{}", note.named, note.function));
+        let of_day = at.split_once('T').map_or(&*at, |(_, of_day)| of_day);
+        let row = |line: &String| {
+            [of_day, &function, &line.replace(char::is_control, " ")].map(Cell::text).to_vec()
+        };
+        rows.extend(note.lines.iter().chain(&fault).map(row));
+    }
+    rows.reverse();
+    Table { name: "log", columns: &["time", "function", "line"], rows }
 }
 
 fn status(node: &NodeMetrics) -> NodeStatus {
@@ -222,11 +279,21 @@ impl Change<'_> {
                 Cell::count(best.keys as usize),
                 Cell::bytes(best.bytes),
                 Cell::count(best.replicas.len()),
+                Cell::text(moves_to(&self.now.info, shard)),
             ]
         };
         Table {
             name: "shards",
-            columns: &["shard", "leader", "entries/s", "behind", "keys", "size", "replicas"],
+            columns: &[
+                "shard",
+                "leader",
+                "entries/s",
+                "behind",
+                "keys",
+                "size",
+                "replicas",
+                "moves to",
+            ],
             rows: diagnosis.shards().into_iter().map(row).collect(),
         }
     }
@@ -275,6 +342,30 @@ impl Change<'_> {
         Table {
             name: "functions",
             columns: &["function", "calls/s", "fuel/s", "p99 ms", "errors %", "faults %"],
+            rows: all.into_iter().map(row).collect(),
+        }
+    }
+
+    /// Returns the keys with conflicts, the hottest first.
+    fn conflicts(&self) -> Table {
+        let mut all: BTreeMap<_, (f64, u64)> = BTreeMap::new();
+        for node in &self.now.nodes {
+            for (key, count) in &node.activity.hot_keys {
+                let of = |node: &NodeMetrics| {
+                    node.activity.hot_keys.iter().find(|it| it.0 == *key).map_or(0, |it| it.1)
+                };
+                let sum = all.entry(key).or_default();
+                *sum = (sum.0 + self.rate(node, of), sum.1 + count);
+            }
+        }
+        let mut all: Vec<_> = all.into_iter().collect();
+        all.sort_by_key(|(_, (_, count))| std::cmp::Reverse(*count));
+        let row = |(key, (rate, count))| {
+            vec![Cell::number(rate), Cell::count(count as usize), Cell::text(key)]
+        };
+        Table {
+            name: "conflicts",
+            columns: &["per second", "in all", "key"],
             rows: all.into_iter().map(row).collect(),
         }
     }

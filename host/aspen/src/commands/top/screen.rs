@@ -16,13 +16,17 @@ use std::cmp::Ordering;
 use ratatui::Frame;
 use ratatui::crossterm::event::KeyCode;
 use ratatui::layout::{Constraint, Layout};
-use ratatui::style::Stylize;
+use ratatui::style::{Style, Stylize};
 use ratatui::text::{Line, Span};
-use ratatui::widgets::{Row, Table as TableWidget};
+use ratatui::widgets::{Row, Table as TableWidget, TableState};
 
 use crate::commands::top::figures::{Cell, Figures, Table, short, short_ms};
 
-const KEYS: &str = "tab: next table   left, right: sort by   up, down: scroll   q: end";
+const KEYS: &str = "tab: table   left, right: sort   up, down, enter: details   q: end";
+
+/// Tables, each with the table that has the details of its rows.
+const DETAILS: [(&str, &str); 3] =
+    [("nodes", "replicas"), ("shards", "replicas"), ("functions", "log")];
 
 /// The choices of the user.
 #[derive(Default)]
@@ -31,8 +35,10 @@ pub struct Screen {
     table: usize,
     /// The column by which its rows are in order; large numbers come first.
     column: usize,
-    /// The first row that is shown.
-    first: usize,
+    /// The chosen row.
+    row: usize,
+    /// Only rows that have a cell with this text are shown.
+    only: Option<String>,
 }
 
 impl Screen {
@@ -40,7 +46,8 @@ impl Screen {
     pub fn press(&mut self, key: KeyCode, figures: Option<&Figures>) {
         let Some(figures) = figures.filter(|figures| !figures.tables.is_empty()) else { return };
         let (tables, table) = (figures.tables.len(), &figures.tables[self.table]);
-        let (columns, last) = (table.columns.len(), table.rows.len().saturating_sub(1));
+        let rows = self.rows(table);
+        let (columns, last) = (table.columns.len(), rows.len().saturating_sub(1));
         match key {
             KeyCode::Tab => {
                 *self = Screen { table: (self.table + 1) % tables, ..Screen::default() }
@@ -50,10 +57,22 @@ impl Screen {
             }
             KeyCode::Right => self.column = (self.column + 1) % columns,
             KeyCode::Left => self.column = (self.column + columns - 1) % columns,
-            KeyCode::Down => self.first = (self.first + 1).min(last),
-            KeyCode::Up => self.first = self.first.saturating_sub(1),
-            KeyCode::PageDown => self.first = (self.first + 10).min(last),
-            KeyCode::PageUp => self.first = self.first.saturating_sub(10),
+            KeyCode::Down => self.row = (self.row + 1).min(last),
+            KeyCode::Up => self.row = self.row.saturating_sub(1),
+            KeyCode::PageDown => self.row = (self.row + 10).min(last),
+            KeyCode::PageUp => self.row = self.row.saturating_sub(10),
+            KeyCode::Enter => {
+                let has_details = |it: &Table| DETAILS.contains(&(table.name, it.name));
+                if let Some((table, row)) =
+                    figures.tables.iter().position(has_details).zip(rows.get(self.row))
+                {
+                    *self = Screen {
+                        table,
+                        only: row.first().map(|cell| cell.text.clone()),
+                        ..Screen::default()
+                    };
+                }
+            }
             _ => {}
         }
     }
@@ -74,12 +93,21 @@ impl Screen {
         };
         let names: Vec<Span<'_>> = figures.tables.iter().enumerate().map(name).collect();
         frame.render_widget(Line::from(names), parts[4]);
-        frame.render_widget(self.table(table), parts[5]);
+        let mut chosen = TableState::new().with_selected(self.row);
+        frame.render_stateful_widget(self.table(table), parts[5], &mut chosen);
+    }
+
+    /// Returns the rows that are shown, in their order.
+    fn rows<'a>(&self, table: &'a Table) -> Vec<&'a Vec<Cell>> {
+        let mut rows: Vec<&Vec<Cell>> = table.rows.iter().collect();
+        if let Some(only) = &self.only {
+            rows.retain(|row| row.iter().any(|cell| cell.text == *only));
+        }
+        rows.sort_by(|a, b| order(a.get(self.column), b.get(self.column)));
+        rows
     }
 
     fn table<'a>(&self, table: &'a Table) -> TableWidget<'a> {
-        let mut rows: Vec<&Vec<Cell>> = table.rows.iter().collect();
-        rows.sort_by(|a, b| order(a.get(self.column), b.get(self.column)));
         // The first column is a name, and so is one without numbers.
         let is_name = |at: usize| {
             table.rows.iter().all(|row| row.get(at).is_none_or(|cell| cell.number.is_none()))
@@ -98,10 +126,15 @@ impl Screen {
         let width = |at: usize| {
             let cells = table.rows.iter().filter_map(|row| row.get(at));
             let widest = cells.map(|cell| cell.text.chars().count()).max().unwrap_or(0);
-            Constraint::Length(widest.max(table.columns[at].len()) as u16)
+            match at + 1 == table.columns.len() && is_name(at) && !table.rows.is_empty() {
+                // A long text takes no room from the other columns.
+                true => Constraint::Fill(1),
+                false => Constraint::Length(widest.max(table.columns[at].len()) as u16),
+            }
         };
-        TableWidget::new(rows.iter().skip(self.first).map(row), (0..table.columns.len()).map(width))
+        TableWidget::new(self.rows(table).iter().map(row), (0..table.columns.len()).map(width))
             .header(Row::new(head).bold())
+            .row_highlight_style(Style::new().reversed())
             .column_spacing(2)
     }
 }
@@ -179,7 +212,7 @@ p99 ms          0.43       -    2.10
         check(&screen, "[nodes] clients\nnode  requests/s\nn2            70\nn1           5.0\n");
         screen.press(KeyCode::Down, Some(&figures));
         screen.press(KeyCode::Down, Some(&figures));
-        check(&screen, "[nodes] clients\nnode  requests/s\nn1           5.0\n\n");
+        assert_eq!(screen.row, 1, "the last row");
         screen.press(KeyCode::Tab, Some(&figures));
         check(&screen, " nodes [clients]\nclient\n\n\n");
         screen.press(KeyCode::Left, None);
