@@ -24,7 +24,7 @@ use crate::commands::connect::{connect, within};
 use crate::commands::dev::Dev;
 use crate::commands::doctor::Doctor;
 use crate::commands::import::Import;
-use crate::commands::keys::{Delete, Get, Put, Scan};
+use crate::commands::keys::{Delete, Export, Get, Put, Scan};
 use crate::commands::leases::Lease;
 use crate::commands::logs::{Logs, Stats};
 use crate::commands::metrics::Metrics;
@@ -124,7 +124,9 @@ pub enum Command {
     Backup(Backup),
     /// Make a new cluster of a backup.
     Restore(Restore),
-    /// Write keys and values from JSON lines, as `scan --json` prints them.
+    /// Print keys, values and versions as of one moment: JSON lines or CSV.
+    Export(Export),
+    /// Write keys and values from JSON lines or CSV, as `export` prints them.
     Import(Import),
     /// Leases: keys that are removed together when no client keeps the lease alive.
     #[command(subcommand)]
@@ -295,6 +297,7 @@ impl Command {
             Command::Versions(options) => changes::versions(client, options).await,
             Command::Retention(options) => changes::retention(client, options).await,
             Command::Backup(options) => backup::run(client, options).await,
+            Command::Export(options) => keys::export(client, options).await,
             Command::Import(options) => import::run(client, options).await,
             Command::Lease(command) => leases::run(client, command).await,
             Command::Route(options) => route::run(client, options).await,

@@ -22,6 +22,7 @@ pub mod audit;
 pub mod quota;
 pub mod sign;
 pub mod backup;
+mod backup_bar;
 pub mod build;
 pub mod calls;
 pub mod changes;

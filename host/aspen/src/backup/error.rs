@@ -74,6 +74,11 @@ pub enum BackupError {
     /// The new node refuses a part.
     #[snafu(display("the new node refuses a part of the backup: {refused}"))]
     Refused { refused: ErrorReply },
+    /// The new node does not read what it was given.
+    #[snafu(display(
+        "the new node has other records than the backup: check its disk, and restore again"
+    ))]
+    Differs,
     /// The new node has fewer or more keys than the backup.
     #[snafu(display("the new node has {found} keys, the backup has {expected}"))]
     Keys { found: u64, expected: u64 },

@@ -5,9 +5,9 @@
 //! age, and go on with it.
 
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Read, Write};
+use std::io::{BufReader, BufWriter, Read, Stdout, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use age::stream::StreamWriter;
 use age::{Decryptor, Encryptor, x25519};
@@ -33,6 +33,8 @@ pub struct Keys {
 pub struct Files {
     folder: PathBuf,
     keys: Arc<Keys>,
+    /// The archive that takes each complete file out of the folder.
+    stream: Option<Arc<Mutex<tar::Builder<Stdout>>>>,
 }
 
 /// A file that is written.
@@ -44,12 +46,28 @@ pub enum Sink {
 impl Files {
     /// Names a folder, which need not exist.
     pub fn new(folder: &Path, keys: Keys) -> Files {
-        Files { folder: folder.to_path_buf(), keys: Arc::new(keys) }
+        Files { folder: folder.to_path_buf(), keys: Arc::new(keys), stream: None }
+    }
+
+    /// Lets each complete file go to standard output, as a part of a tar archive.
+    pub fn streamed(self) -> Files {
+        let archive = tar::Builder::new(std::io::stdout());
+        Files { stream: Some(Arc::new(Mutex::new(archive))), ..self }
+    }
+
+    /// Moves a complete file into the stream, if there is one.
+    pub fn pass_on(&self, name: &str) -> Result<(), BackupError> {
+        let Some(stream) = &self.stream else { return Ok(()) };
+        let mut stream = stream.lock().expect("no panic while the lock is held");
+        let sent = stream.append_path_with_name(self.folder.join(name), name);
+        sent.and_then(|()| stream.get_mut().flush())
+            .context(IoSnafu { what: "print", path: name })?;
+        self.remove(name)
     }
 
     /// Returns the folder of this name in this one.
     pub fn inside(&self, name: &str) -> Files {
-        Files { folder: self.folder.join(name), keys: self.keys.clone() }
+        Files { folder: self.folder.join(name), ..self.clone() }
     }
 
     /// Returns the folder.
@@ -110,7 +128,8 @@ impl Files {
         let mut file = self.create(&partial)?;
         let written = file.write_all(bytes).and_then(|()| file.finish());
         let renamed = written.and_then(|()| std::fs::rename(self.folder.join(partial), &path));
-        renamed.context(IoSnafu { what: "write", path })
+        renamed.context(IoSnafu { what: "write", path })?;
+        self.pass_on(&name)
     }
 
     /// Returns whether [`Self::save`] wrote a file of this name.

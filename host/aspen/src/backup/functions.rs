@@ -1,4 +1,4 @@
-//! Components, names and schedules in a backup.
+//! Components, names, schedules and settings in a backup.
 //!
 //! Promises that each component is there once, by its hash, and is read only if it has that hash.
 
@@ -13,7 +13,7 @@ use super::error::*;
 use super::files::Files;
 use super::manifest::{Functions, NameContent, ScheduleContent, component_file, component_hash};
 
-/// Copies the components, names and schedules of now. Components that are in the folder already are not read again.
+/// Copies the components, names, schedules and settings of now. Components that are in the folder already are not read again.
 pub async fn copy(client: &Client, files: &Files) -> Result<Functions, BackupError> {
     let (mut names, mut components) = (vec![], BTreeSet::new());
     for info in client.components().await? {
@@ -37,7 +37,9 @@ pub async fn copy(client: &Client, files: &Files) -> Result<Functions, BackupErr
     let schedules =
         schedules.iter().map(|(name, schedule)| ScheduleContent::new(name, schedule)).collect();
     let components = components.iter().map(ToString::to_string).collect();
-    Ok(Functions { components, names, schedules, encrypted: None })
+    let retention = client.change_logs().await?.first().map(|(_, log)| log.retention);
+    let quotas = client.quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
+    Ok(Functions { components, names, schedules, retention, quotas, encrypted: None })
 }
 
 /// Encrypts the names and schedules into the file `name`, if the backup is encrypted.
@@ -71,13 +73,19 @@ pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupE
     Ok(bytes)
 }
 
-/// Uploads the components, so that each name points to those that it pointed to.
+/// Restores the settings, and uploads the components, so that each name points to those that it pointed to.
 pub async fn restore(
     files: &Files,
     functions: &Functions,
     node: &ShardedRaftNode,
 ) -> Result<(), BackupError> {
     let client = node.client().await?;
+    if let Some(retention) = functions.retention {
+        client.retain(retention).await.context(WriteSnafu { what: "the retention" })?;
+    }
+    for (prefix, limit) in &functions.quotas {
+        client.set_quota(prefix, Some(*limit)).await.context(WriteSnafu { what: "the quotas" })?;
+    }
     for name in &functions.names {
         let what = || format!("the name {}", name.name);
         for component in &name.history {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use aspen_core::function::Call;
-use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, Timestamp};
-use aspen_core::key::{Key, escape, unescape};
-use aspen_core::state::Schedule;
+use aspen_core::ids::{Caller, CallerPrincipal, ComponentHash, ComponentRef, Name, Timestamp};
+use aspen_core::key::{Key, Pattern, escape, unescape};
+use aspen_core::state::{QuotaLimit, Retention, Schedule};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, ResultExt, ensure};
@@ -63,13 +63,18 @@ pub struct Part {
     pub sha256: String,
 }
 
-/// The components, names and schedules of a cluster.
+/// The components, names, schedules and settings of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Functions {
     /// The SHA-256 of each component, 64 hex digits. Its file is `component-SHA256.wasm`.
     pub components: Vec<String>,
     pub names: Vec<NameContent>,
     pub schedules: Vec<ScheduleContent>,
+    /// The bounds of the change log; `None` in backups of earlier versions.
+    pub retention: Option<Retention>,
+    /// The limits of quotas, by prefix.
+    #[serde(default)]
+    pub quotas: BTreeMap<Pattern, QuotaLimit>,
     /// The encrypted file that has all this instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<String>,
@@ -104,6 +109,10 @@ pub struct ScheduleContent {
     pub args: String,
     /// The public key of the client that made the schedule, in hex.
     pub caller: String,
+    /// The name and the roles that the client had then.
+    pub principal: Option<CallerPrincipal>,
+    /// The keys that the function may touch; `null`: every key.
+    pub reach: Option<Vec<Pattern>>,
     /// The next run, in milliseconds since 1970.
     pub due: u64,
     /// Milliseconds between two runs; `null`: one run.
@@ -149,7 +158,8 @@ impl Manifest {
             std::fs::rename(begun, &path)?;
             std::fs::File::open(files.folder())?.sync_all()
         };
-        rename().context(IoSnafu { what: "write", path: files.folder().join(COMPLETE) })
+        rename().context(IoSnafu { what: "write", path: files.folder().join(COMPLETE) })?;
+        files.pass_on(COMPLETE)
     }
 
     /// Removes a complete backup.
@@ -216,6 +226,8 @@ impl ScheduleContent {
             function: call.function.clone(),
             args: hex(&call.args),
             caller: hex(caller.as_bytes()),
+            principal: call.component.principal().cloned(),
+            reach: call.component.reach().map(<[_]>::to_vec),
             due: due.get(),
             every_ms: *every_ms,
             runs: *runs,
@@ -227,7 +239,7 @@ impl ScheduleContent {
         let component: ComponentRef = self.component.parse().ok()?;
         let call = Call {
             key: Key::new(unescape(&self.key).ok()?).ok()?,
-            component,
+            component: component.stamped(self.reach.clone(), self.principal.clone()),
             function: self.function.clone(),
             args: unhex(&self.args)?.into(),
             reads: vec![],

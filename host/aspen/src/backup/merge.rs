@@ -22,7 +22,7 @@ use tokio_real::sync::mpsc;
 use super::changes::{SavedChange, SavedSet};
 use super::error::*;
 use super::moment::Moment;
-use super::part::{LeaseEntry, PartReader};
+use super::part::{LeaseEntry, PartReader, RecordsSum};
 
 /// Bytes of keys and values after which a part is proposed.
 const PART_BYTES: usize = 1 << 20;
@@ -79,6 +79,7 @@ impl Changed {
 #[derive(Debug, Default)]
 pub struct Read {
     pub keys: u64,
+    pub sum: RecordsSum,
     /// The revision of each shard; none if the new cluster has another number of shards.
     pub revisions: BTreeMap<ShardId, Revision>,
 }
@@ -242,6 +243,7 @@ impl Reader {
             }
         }
         self.read.keys += 1;
+        self.read.sum.add(&key, &record);
         let bytes = key.as_bytes().len() + record.value.as_bytes().len();
         let (part, size) = self.part(shard);
         if let Some(lease) = lease

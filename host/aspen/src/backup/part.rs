@@ -118,6 +118,7 @@ impl PartFiles {
 
 /// A file that is written.
 pub struct PartWriter {
+    files: Files,
     path: PathBuf,
     file: GzEncoder<Sink>,
     sha: Sha256,
@@ -132,14 +133,12 @@ impl PartWriter {
         // The lowest level: four fifths of the gain for a quarter of the time.
         let file = GzEncoder::new(file, Compression::fast());
         let part = Part { file: name, entries: 0, bytes: 0, sha256: String::new() };
-        Ok(PartWriter { path, file, sha: Sha256::new(), part })
+        Ok(PartWriter { files: files.clone(), path, file, sha: Sha256::new(), part })
     }
 
     /// Adds a record.
     pub fn record(&mut self, key: &Key, record: &Record) -> Result<(), BackupError> {
-        let Record { value, version, create_revision, mod_revision, lease } = record;
-        let numbers = [version.get(), create_revision.get(), mod_revision.get(), lease.get()];
-        self.add(&record_entry(key, value.as_bytes(), numbers))
+        self.add(&entry_of(key, record))
     }
 
     /// Adds a lease.
@@ -157,10 +156,31 @@ impl PartWriter {
 
     /// Ends the file; returns when it is on the disk.
     pub fn finish(self) -> Result<Part, BackupError> {
-        let PartWriter { path, file, sha, part } = self;
+        let PartWriter { files, path, file, sha, part } = self;
         let finished = file.finish().and_then(Sink::finish);
         finished.context(IoSnafu { what: "write", path })?;
+        files.pass_on(&part.file)?;
         Ok(Part { sha256: hex(&sha.finalize()), ..part })
+    }
+}
+
+fn entry_of(key: &Key, record: &Record) -> Vec<u8> {
+    let Record { value, version, create_revision, mod_revision, lease } = record;
+    let numbers = [version.get(), create_revision.get(), mod_revision.get(), lease.get()];
+    record_entry(key, value.as_bytes(), numbers)
+}
+
+/// A checksum of records with different keys, in any order: the exclusive or of the SHA-256 of each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordsSum([u8; 32]);
+
+impl RecordsSum {
+    /// Adds a record, with all its numbers.
+    pub fn add(&mut self, key: &Key, record: &Record) {
+        self.0
+            .iter_mut()
+            .zip(Sha256::digest(entry_of(key, record)))
+            .for_each(|(sum, byte)| *sum ^= byte);
     }
 }
 

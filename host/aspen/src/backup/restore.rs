@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aspen_core::ids::{Revision, ShardId, Timestamp};
-use aspen_core::key::Key;
+use aspen_core::key::{Key, KeyRange};
 use aspen_core::protocol::RestoredPart;
 use aspen_core::view::Record;
 use aspen_node::{Folder, ShardedRaftNode};
@@ -29,7 +29,7 @@ use super::make::panicked;
 use super::manifest::{Functions, ScheduleContent, Totals};
 use super::merge::Reader;
 use super::moment::{Moment, find};
-use super::part::RECORD_HEAD;
+use super::part::{RECORD_HEAD, RecordsSum};
 use crate::join;
 use crate::server::ServerError;
 
@@ -102,8 +102,19 @@ async fn fill(
     let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
     let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.keys);
     ensure!(found == expected, KeysSnafu { found, expected });
+    ensure!(read_back(node).await? == read.sum, DiffersSnafu);
     functions::restore(&files, &functions, node).await?;
     finish(&functions.schedules, node, options, &read.revisions).await
+}
+
+/// Reads every record of the new node as a client does.
+async fn read_back(node: &ShardedRaftNode) -> Result<RecordsSum, BackupError> {
+    let mut scan = node.client().await?.scan_stream(KeyRange::all(), Default::default()).await?;
+    let mut sum = RecordsSum::default();
+    while let Some(items) = scan.next_page().await? {
+        items.iter().for_each(|item| sum.add(&item.key, &item.record));
+    }
+    Ok(sum)
 }
 
 async fn propose(

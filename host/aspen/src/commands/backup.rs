@@ -2,10 +2,9 @@
 
 use std::cell::Cell;
 use std::fs::File;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
 use age::x25519::{Identity, Recipient};
@@ -14,14 +13,14 @@ use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
 use aspen_node::{LogEnd, copy_survivor, log_ends, open_survivor};
 use aspen_store::folder_of;
 use clap::{Args, Subcommand};
-use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::backup::{
-    self, BackupError, Files, FollowOptions, Followed, Keys, RestoreOptions, Totals, moments,
+    self, BackupError, Files, FollowOptions, Followed, Keys, RestoreOptions, Totals,
 };
+use crate::commands::backup_bar::Bar;
 use crate::commands::metrics::must_be_free;
-use crate::commands::serving::{compile_apart, keep_files_private};
+use crate::commands::serving::{compile_apart, keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
 use crate::metrics::{replace_file, text_of_backup};
@@ -31,6 +30,7 @@ use crate::server::random_cluster;
 const BACKUP_HELP: &str = "\
 Examples:
   aspen backup /backup/monday                        everything as of now; Ctrl-C, and the same again goes on
+  aspen backup - | ssh vault 'cat > monday.tar'      as one stream; `tar x` makes the folder of it
   aspen backup follow /backup/all --keep 7d          goes on for ever: every moment of the last week
   aspen backup check /backup/all                     reads all of it and compares the checksums
   aspen restore /backup/all --to 5m --data n1        makes a new cluster as of five minutes ago; start it with:
@@ -40,7 +40,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = BACKUP_HELP)]
 pub struct Backup {
-    /// The folder of the backup: a new one, or one whose backup was interrupted.
+    /// The folder of the backup: a new one, or one whose backup was interrupted. `-` prints a tar archive of that folder.
     #[arg(required = true)]
     pub folder: Option<PathBuf>,
     #[command(flatten)]
@@ -182,7 +182,33 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
         return Err(Failure::Usage { message: "give a folder for the backup".into() });
     };
     keep_files_private();
+    if folder == Path::new("-") {
+        return stream(client, options).await;
+    }
     make(client, None, folder, &options.copying, options.json).await
+}
+
+/// Prints a backup as a tar archive. Only the files that are not complete yet take room on this machine.
+async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
+    if options.json || std::io::stdout().is_terminal() {
+        let message =
+            "the archive needs a pipe or a file for itself: no terminal, no --json".into();
+        return Err(Failure::Usage { message });
+    }
+    let spool = tempfile::tempdir().map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
+    let (bar, files) = (Bar::new("copied"), options.copying.files(spool.path()).streamed());
+    let manifest = tokio_real::select! {
+        made = backup::make(client, &files, options.copying.rate, |size| bar.add(size)) => made.map_err(refused)?,
+        () = stop_signal() => return Err(interrupted()),
+    };
+    bar.bar.finish_and_clear();
+    let (Totals { keys, bytes }, time) = (manifest.totals(), Timestamp::new(manifest.time));
+    eprintln!("saved: {keys} keys, {}, as of {}", size(bytes), exact_time(time));
+    Ok(())
+}
+
+fn interrupted() -> Failure {
+    Failure::Refused { message: "interrupted: there is no backup".into() }
 }
 
 /// Makes a backup; `cluster` is its name if it is not that of the client's cluster.
@@ -255,9 +281,7 @@ pub async fn from_node(options: &FromNode) -> Result<(), Failure> {
     let copy = copy.or_else(|_| tempfile::tempdir()).map_err(|error| refused_at(data, &error))?;
     let made = tokio_real::select! {
         made = save_node(options, folder, copy.path()) => made,
-        _ = tokio_real::signal::ctrl_c() => {
-            Err(Failure::Refused { message: "interrupted: there is no backup".into() })
-        }
+        _ = tokio_real::signal::ctrl_c() => Err(interrupted()),
     };
     if let Some(folder) = folder.filter(|_| made.is_err()) {
         // It was empty. A part that stays is refused the next time.
@@ -417,58 +441,5 @@ fn refused(error: BackupError) -> Failure {
     match error {
         BackupError::Request { source } => source.into(),
         error => Failure::Refused { message: error.to_string() },
-    }
-}
-
-/// The progress, on standard error if that is a terminal.
-struct Bar {
-    bar: ProgressBar,
-    done: Mutex<Totals>,
-    begun: Instant,
-}
-
-impl Bar {
-    fn new(what: &str) -> Bar {
-        let bar = ProgressBar::new_spinner();
-        // A template that is wrong would show in the tests of the texts.
-        if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
-            bar.set_style(style);
-        }
-        bar.set_message(format!("nothing {what} yet"));
-        bar.enable_steady_tick(Duration::from_millis(100));
-        Bar { bar, done: Mutex::default(), begun: Instant::now() }
-    }
-
-    fn add(&self, Totals { keys, bytes }: Totals) {
-        let mut done = self.done.lock().expect("no panic while the lock is held");
-        done.keys += keys;
-        done.bytes += bytes;
-        let seconds = self.begun.elapsed().as_secs_f64().max(0.001);
-        let rate = size((done.bytes as f64 / seconds) as u64);
-        let keys = HumanCount(done.keys);
-        self.bar.set_message(format!("{keys} keys, {}, {rate}/s", size(done.bytes)));
-    }
-
-    /// Tells the end: the size, and the moments that the backup has.
-    fn end(
-        &self,
-        what: &str,
-        as_json: bool,
-        Totals { keys, bytes }: Totals,
-        ranges: &[(Timestamp, Timestamp)],
-    ) -> Result<(), Failure> {
-        self.bar.finish_and_clear();
-        let seconds = self.begun.elapsed().as_secs_f64();
-        let (size, moments) = (size(bytes), moments(ranges));
-        let text = format!("{what}: {keys} keys, {size}, as of {moments}, in {seconds:.1} s");
-        let time = ranges.last().map_or(0, |(_, last)| last.get());
-        let ranges: Vec<_> = ranges.iter().map(|(first, last)| [first.get(), last.get()]).collect();
-        tell(
-            as_json,
-            &text,
-            &json!({
-                "keys": keys, "bytes": bytes, "time": time, "moments": ranges, "seconds": seconds,
-            }),
-        )
     }
 }

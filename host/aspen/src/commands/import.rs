@@ -1,4 +1,4 @@
-//! `aspen import`: writing what `aspen scan --json` or `--csv` has printed.
+//! `aspen import`: writing what `aspen export` has printed.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -18,10 +18,10 @@ use crate::print::tell;
 
 const IMPORT_HELP: &str = "\
 Examples:
-  aspen scan --consistent --json --limit 0 > keys.json     everything as of one moment, a line for each key
+  aspen export > keys.json                                 everything as of one moment, a line for each key
   aspen import keys.json                                   the same keys and values, here or in another cluster
   echo '{\"key\": \"a\", \"value\": \"1\"}' | aspen import -
-  aspen import table.csv                                   a table with the columns key and value, as of scan --csv
+  aspen import table.csv                                   a table with the columns key and value, as of export --csv
 
 A line has `key` and `value`: text, or bytes as {\"hex\": \"00ff\"}. Other members are left out: versions, revisions and
 leases are new. `aspen backup` keeps them.";

@@ -112,6 +112,26 @@ pub struct Scan {
     pub csv: bool,
 }
 
+/// `aspen export`
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  aspen export order/ > orders.json     `aspen import orders.json` reads the file"
+)]
+pub struct Export {
+    /// Only keys that begin with this, written as a key.
+    #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]
+    pub prefix: KeyRange,
+    /// The moment: 10m (so long ago) or 2030-01-31T08:00:00Z [default: now]
+    #[arg(long, value_name = "MOMENT", value_parser = at)]
+    pub at: Option<At>,
+    /// Print a table in CSV (RFC 4180). Keys and values must be text.
+    #[arg(long)]
+    pub csv: bool,
+    /// Print JSON lines, as without this flag.
+    #[arg(long, conflicts_with = "csv")]
+    pub json: bool,
+}
+
 /// The columns of [`Scan::csv`].
 const COLUMNS: [&str; 6] = ["key", "value", "version", "create_revision", "mod_revision", "lease"];
 
@@ -245,6 +265,18 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
         }
         None => Ok(()),
     }
+}
+
+/// Prints all records of a range as of one moment.
+pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
+    let (prefix, at, csv) = (options.prefix.clone(), options.at, options.csv);
+    let (limit, reverse, keys_only, stale, token) = Default::default();
+    let (consistent, json) = (at.is_none(), !csv);
+    scan(
+        client,
+        &Scan { prefix, limit, reverse, keys_only, stale, consistent, at, token, json, csv },
+    )
+    .await
 }
 
 fn read_token(text: &str) -> Result<ScanToken, Failure> {

@@ -99,6 +99,40 @@ fn process_backup_brings_everything_back() {
     ok(&other, &["verify"]);
 }
 
+#[test]
+fn process_backup_as_a_stream_has_records_and_settings() {
+    let node = Node::start(3);
+    (0..9).for_each(|number| drop(node.does(&format!("put k{number} v"))));
+    node.does("quota k* --keys 900");
+    node.does("retention --time 7h");
+    let [bank, archive, spool, backup, data] =
+        ["bank.wasm", "backup.tar", "spool", "backup", "new"].map(|name| node.file(name));
+    std::fs::write(&bank, component("bank")).unwrap();
+    node.does(&format!("upload {bank} --name bank"));
+    node.does("access reach bank account/*");
+    node.does("schedule later --in 5h bank open ada 7 --key account/ada");
+    [&spool, &backup].iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+    for (file, is_saved) in [("/dev/full", false), (&archive, true)] {
+        let mut command = aspen(&node.dir);
+        command.args(["backup", "-"]).env("TMPDIR", &spool);
+        let done = command.stdout(std::fs::File::create(file).unwrap()).output().unwrap();
+        assert_eq!(done.status.success(), is_saved, "{done:?}");
+        assert_eq!(std::fs::read_dir(&spool).unwrap().count(), 0);
+    }
+    node.fails("backup - --json", 2, "no --json");
+    let tar = Command::new("tar").args(["xvf", &archive, "-C", &backup]).output().unwrap();
+    assert!(tar.status.success() && tar.stdout.ends_with(b"manifest.json\n"), "{tar:?}");
+
+    let data = Path::new(&data);
+    let _server = restored(Path::new(&backup), data, &["--shards", "1"]);
+    assert_eq!(ok(data, &["scan"]), node.does("scan"));
+    assert_eq!(ok(data, &["quota"]), "k*  9 of 900 keys, 27 B; fullest shard 1%");
+    assert!(ok(data, &["retention"]).contains("7h"));
+    ok(data, &["backup", &node.file("again")]);
+    let manifest = std::fs::read_to_string(node.file("again/manifest.json")).unwrap();
+    assert!(manifest.contains("account/*") && manifest.contains("founder"), "{manifest}");
+}
+
 pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in from.read_dir().unwrap() {
@@ -155,7 +189,7 @@ fn process_import_writes_what_scan_printed() {
     node.ok(&["put", r"\xff\x00", "bytes"]);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("keys.json");
-    std::fs::write(&file, node.ok(&["scan", "--json", "--limit", "0", "--consistent"])).unwrap();
+    std::fs::write(&file, node.ok(&["export"])).unwrap();
     other.ok(&["put", "k7", "stays"]);
     let told = other.ok(&["import", path(&file), "--if-absent"]);
     assert_eq!(told, "300 keys written, 1 existed");
@@ -170,7 +204,7 @@ fn process_import_writes_what_scan_printed() {
     assert!(code == 1 && errors.contains("is no text"), "{errors}");
     node.ok(&["delete", r"\xff\x00"]);
     other.ok(&["delete", r"\xff\x00"]);
-    std::fs::write(&table, node.ok(&["scan", "--csv", "--limit", "0"])).unwrap();
+    std::fs::write(&table, node.ok(&["export", "--csv"])).unwrap();
     node.ok(&["put", "k1", "changed"]);
     assert_eq!(node.ok(&["import", path(&table)]), "300 keys written");
     assert_eq!(values(&other), values(&node));

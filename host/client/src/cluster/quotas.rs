@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use aspen_core::ids::ShardId;
 use aspen_core::key::Pattern;
-use aspen_core::protocol::{Command, Request, Response};
+use aspen_core::protocol::{Command, ErrorReply, Request, Response};
 use aspen_core::state::{Amount, Quota, QuotaLimit};
 
 use crate::client::Client;
@@ -47,9 +47,13 @@ impl Client {
     /// Returns the quotas in order of prefixes: all for an observer, else those whose keys this client may read or write.
     pub async fn quotas(&self) -> Result<Vec<QuotaUsage>, RequestError> {
         let asked = self.ask_all_shards(|shard| async move {
-            match self.ask(shard, &Request::Quotas { shard }).await? {
-                Response::Quotas(quotas) => Ok((shard, quotas)),
-                _ => ProtocolSnafu.fail(),
+            match self.ask(shard, &Request::Quotas { shard }).await {
+                Ok(Response::Quotas(quotas)) => Ok((shard, quotas)),
+                // A cluster with a node that does not know the request has no quotas.
+                Err(RequestError::Refused { refused: ErrorReply::Malformed { .. } }) => {
+                    Ok((shard, vec![]))
+                }
+                other => other.and(ProtocolSnafu.fail()),
             }
         });
         let mut all: BTreeMap<Pattern, Vec<(ShardId, Quota)>> = BTreeMap::new();

@@ -1,0 +1,65 @@
+//! The progress of a backup, a check or a restore, and the line at its end.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use aspen_client::Timestamp;
+use indicatif::{HumanCount, ProgressBar, ProgressStyle};
+use serde_json::json;
+
+use crate::backup::{Totals, moments};
+use crate::failure::Failure;
+use crate::print::{size, tell};
+
+/// The progress, on standard error if that is a terminal.
+pub struct Bar {
+    pub bar: ProgressBar,
+    pub done: Mutex<Totals>,
+    begun: Instant,
+}
+
+impl Bar {
+    pub fn new(what: &str) -> Bar {
+        let bar = ProgressBar::new_spinner();
+        // A template that is wrong would show in the tests of the texts.
+        if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
+            bar.set_style(style);
+        }
+        bar.set_message(format!("nothing {what} yet"));
+        bar.enable_steady_tick(Duration::from_millis(100));
+        Bar { bar, done: Mutex::default(), begun: Instant::now() }
+    }
+
+    pub fn add(&self, Totals { keys, bytes }: Totals) {
+        let mut done = self.done.lock().expect("no panic while the lock is held");
+        done.keys += keys;
+        done.bytes += bytes;
+        let seconds = self.begun.elapsed().as_secs_f64().max(0.001);
+        let rate = size((done.bytes as f64 / seconds) as u64);
+        let keys = HumanCount(done.keys);
+        self.bar.set_message(format!("{keys} keys, {}, {rate}/s", size(done.bytes)));
+    }
+
+    /// Tells the end: the size, and the moments that the backup has.
+    pub fn end(
+        &self,
+        what: &str,
+        as_json: bool,
+        Totals { keys, bytes }: Totals,
+        ranges: &[(Timestamp, Timestamp)],
+    ) -> Result<(), Failure> {
+        self.bar.finish_and_clear();
+        let seconds = self.begun.elapsed().as_secs_f64();
+        let (size, moments) = (size(bytes), moments(ranges));
+        let text = format!("{what}: {keys} keys, {size}, as of {moments}, in {seconds:.1} s");
+        let time = ranges.last().map_or(0, |(_, last)| last.get());
+        let ranges: Vec<_> = ranges.iter().map(|(first, last)| [first.get(), last.get()]).collect();
+        tell(
+            as_json,
+            &text,
+            &json!({
+                "keys": keys, "bytes": bytes, "time": time, "moments": ranges, "seconds": seconds,
+            }),
+        )
+    }
+}
