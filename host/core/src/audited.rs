@@ -3,13 +3,31 @@
 //! Promises the same words for a change on every shard, and no value or argument in them. Leaves out writes of keys: the
 //! change log has their callers.
 
+use crate::access::AuditKind;
+use crate::codec::encode;
 use crate::ids::ComponentHash;
 use crate::placement::PlacementChange;
 use crate::protocol::{Command, Request, Upload};
 use crate::state::{NewSchedule, QuotaLimit, Retention};
 
 /// Returns the change of the cluster that a request asks for, if it asks for one.
-pub fn change_of(request: &Request) -> Option<String> {
+pub fn change_of(request: &Request) -> Option<(AuditKind, String)> {
+    let kind = match request {
+        Request::Write { command: Command::Retain(_) | Command::SetQuota { .. }, .. } => {
+            AuditKind::Change
+        }
+        Request::Write { .. } | Request::AddSignature { .. } => AuditKind::Deploy,
+        _ => AuditKind::Change,
+    };
+    Some((kind, of_request(request)?))
+}
+
+/// Returns 16 hex digits that stand for bytes which an event leaves out: events about other bytes differ.
+pub fn fingerprint(bytes: &[u8]) -> String {
+    format!("{:.16}", ComponentHash::of(bytes).to_string())
+}
+
+fn of_request(request: &Request) -> Option<String> {
     Some(match request {
         Request::Write { command, .. } => of_command(command)?,
         Request::ChangeAccess(change) => change.to_string(),
@@ -37,8 +55,13 @@ fn of_command(command: &Command) -> Option<String> {
         }
         Command::Canary { name, canary: None } => format!("name {name} has no canary"),
         Command::RemoveName { name } => format!("name {name} removed"),
-        Command::Schedule(NewSchedule { name, call, .. }) => {
-            format!("schedule {name} calls {} {}", call.component, call.function)
+        Command::Schedule(new @ NewSchedule { name, call, .. }) => {
+            format!(
+                "schedule {name} calls {} {} ({})",
+                call.component,
+                call.function,
+                fingerprint(&encode(new))
+            )
         }
         Command::Unschedule { name } => format!("schedule {name} removed"),
         Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),

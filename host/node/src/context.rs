@@ -14,15 +14,15 @@ mod hot_keys;
 mod member_transport;
 mod node_context;
 mod opener;
-mod refusals;
+mod audit_queue;
 mod slot;
 mod usage;
 
 pub use access::{Access, Members};
 pub use attempts::AttemptGuard;
+pub use audit_queue::AuditQueue;
 pub use find::{find, led, led_and_ready};
 pub use member_transport::MemberTransport;
 pub use node_context::NodeContext;
 pub use opener::ReplicaOpener;
-pub use refusals::WaitingRefusals;
 pub use usage::KnownClient;

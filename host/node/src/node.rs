@@ -293,7 +293,7 @@ fn spawn_tasks(node: &Arc<NodeContext>, timing: &Timing, heartbeat: Duration) {
     let (tasks, weak) = (node.tasks(), || Arc::downgrade(node));
     tasks.spawn(placement::follow(weak()));
     tasks.spawn(authorization::follow(weak()));
-    tasks.spawn(audit::record_refusals(weak(), node.refusals().clone()));
+    tasks.spawn(audit::record_refusals(weak(), node.audit_queue().clone()));
     tasks.spawn(placement::carry_out(weak()));
     tasks.spawn(periodic::send_heartbeats(weak(), heartbeat));
     tasks.spawn(periodic::compare_clocks(weak()));

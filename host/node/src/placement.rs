@@ -18,7 +18,7 @@ mod steer;
 mod wanted;
 
 pub use address::tell_address;
-pub use change::change;
+pub use change::{change, check_invitation};
 pub use founding::{create_group, found_map, is_served};
 pub use host::{host, open_replica};
 pub use map::{follow, forget_others, look_at_map};

@@ -13,7 +13,8 @@ use crate::print::{print_on, time};
 
 const AUDIT_HELP: &str = "\
 Kinds:
-  change      a client asked to change rights, names, schedules, members, quotas or the retention
+  change      a client asked to change rights, members, quotas or the retention
+  deploy      a client asked to change a name or a schedule
   denial      a principal lacked a permission
   stranger    an unknown key tried to connect
 
@@ -44,7 +45,7 @@ pub struct Audit {
 
 fn kind(text: &str) -> Result<AuditKind, &'static str> {
     let found = AuditKind::ALL.into_iter().find(|kind| kind.as_str() == text);
-    found.ok_or("expected change, denial or stranger")
+    found.ok_or("expected change, deploy, denial or stranger")
 }
 
 /// Runs `aspen audit`.

@@ -201,7 +201,6 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     let wanted = [
         "role reader may read",
         "principal ada, roles reader",
-        "name who points to sha256:",
         "retention 2000 ms",
         "role reader removed",
         "not done: role reader removed: role reader is held",
@@ -212,7 +211,14 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     for (event, wanted) in changes.iter().zip(wanted) {
         assert!(event["what"].as_str().unwrap().starts_with(wanted), "{event}");
     }
-    assert_eq!((&changes[6]["by"], &changes[6]["from"]), (&json!("founder"), &json!("127.0.0.1")));
+    assert_eq!((&changes[5]["by"], &changes[5]["from"]), (&json!("founder"), &json!("127.0.0.1")));
+    let deploys = events("deploy");
+    assert!(deploys.len() == 1 && deploys[0].to_string().contains("name who points to sha256:"));
+    // Changes that differ only behind the cut of their text.
+    let long = format!("access role long read:{}", "k".repeat(600));
+    node.does(&long);
+    node.does(&format!("{long} admin"));
+    assert_eq!(events("change").len(), wanted.len() + 2);
     let begun = Instant::now();
     while events("stranger").is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(90), "no stranger is recorded");

@@ -95,8 +95,8 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     terminal.shows(&[], &["[nodes] shards  replicas  functions  clients  conflicts  log"]);
     let replicas = [
         " nodes  shards [replicas] functions  clients  conflicts  log",
-        "node  shard   term  applied  to apply  keys  state",
-        "n1    s1         ?       ??         0     0  leads",
+        "node  shard             term  applied  to apply  keys  state",
+        "n1    s1                   ?       ??         0     0  leads",
         "",
     ];
     terminal.shows(&["Tab", "Down", "Enter"], &replicas);

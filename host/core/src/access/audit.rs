@@ -9,12 +9,14 @@ use crate::ids::{NodeId, Timestamp};
 /// A kind of events. Each kind has its own numbers and retention, so a flood of one kind displaces no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AuditKind {
-    /// A client asked for a change of the cluster, and had the permission.
+    /// A client asked for a change of rights, members or limits, and had the permission.
     Change,
     /// A principal lacked a permission.
     Denial,
     /// An unknown key tried to connect.
     Stranger,
+    /// A client asked for a change of a name or a schedule, and had the permission.
+    Deploy,
 }
 
 /// An event of the audit log.
@@ -28,19 +30,21 @@ pub struct AuditEvent {
     pub by: String,
     /// The IP address from which the connection began; `None` without a socket.
     pub from: Option<String>,
-    /// The change or the refusal in words, cut at [`crate::limits::ACCESS_EVENT_BYTES_MAX`].
+    /// The change or the refusal in words, cut near [`crate::limits::ACCESS_EVENT_BYTES_MAX`].
     pub what: String,
     /// The number of equal refusals that the event stands for; 1 for a change.
     pub count: u64,
 }
 
 impl AuditKind {
-    pub const ALL: [AuditKind; 3] = [AuditKind::Change, AuditKind::Denial, AuditKind::Stranger];
+    pub const ALL: [AuditKind; 4] =
+        [AuditKind::Change, AuditKind::Deploy, AuditKind::Denial, AuditKind::Stranger];
 
     /// Returns the kind as a word. Stored keys have the word.
     pub fn as_str(self) -> &'static str {
         match self {
             AuditKind::Change => "change",
+            AuditKind::Deploy => "deploy",
             AuditKind::Denial => "denial",
             AuditKind::Stranger => "stranger",
         }

@@ -30,11 +30,13 @@ pub fn set<S: State>(
         (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
         (Some(limit), None) if quotas.has_room() => {
             let (used, cursor) = (Amount::default(), Some(prefix.prefix_range().start));
-            quotas.set(Quota { prefix: prefix.to_prefix(), limit, used, cursor });
+            let quota =
+                Quota { prefix: prefix.to_prefix(), limit, used, cursor }.count_on(state.view())?;
+            state.resident_mut().quotas.set(quota);
         }
         (Some(_), None) => return Ok(Outcome::Refused(Refusal::TooManyQuotas)),
     }
-    count(state).map(|()| Outcome::QuotaSet)
+    Ok(Outcome::QuotaSet)
 }
 
 /// Counts the next keys of a new quota, if there is one.
@@ -61,7 +63,7 @@ pub fn check_prepare<S: State>(
     context: &Context,
     part: &Transact,
 ) -> Result<Option<Refusal>, HostError> {
-    check_growth(state, context, &growth_of_prepare(state, part)?)
+    check_growth(state, context, &growth_of_prepare(state, part, &|_| true)?)
 }
 
 /// Returns the writes among operations.
@@ -92,9 +94,10 @@ fn check_growth<S: State>(
     if refused.is_some() || is_planted(Defect::UnreservedQuota) {
         return Ok(refused);
     }
+    let matters = |key: &Key| growth.keys().any(|prefix| key.as_bytes().starts_with(prefix));
     let mut reserved = Growth::new();
     for (_, prepared) in resident.locks.all_prepared() {
-        merge(&mut reserved, growth_of_prepare(state, &prepared.part)?, Amount::plus);
+        merge(&mut reserved, growth_of_prepare(state, &prepared.part, &matters)?, Amount::plus);
     }
     Ok(refusal_with(&|prefix| reserved.get(prefix).copied().unwrap_or_default()))
 }
@@ -144,9 +147,14 @@ fn growth<'s, 'a, S: State>(
     Ok(added)
 }
 
-fn growth_of_prepare<'s, S: State>(state: &'s S, part: &Transact) -> Result<Growth<'s>, HostError> {
-    let mut most = growth(state, writes_of(&part.then))?;
-    let otherwise = growth(state, writes_of(part.otherwise.as_deref().unwrap_or_default()))?;
+fn growth_of_prepare<'s, S: State>(
+    state: &'s S,
+    part: &Transact,
+    matters: &dyn Fn(&Key) -> bool,
+) -> Result<Growth<'s>, HostError> {
+    let of = |branch| growth(state, writes_of(branch).filter(|write| matters(write.key())));
+    let (mut most, otherwise) =
+        (of(&part.then)?, of(part.otherwise.as_deref().unwrap_or_default())?);
     merge(&mut most, otherwise, Amount::at_least);
     Ok(most)
 }

@@ -74,6 +74,11 @@ fn quota_counts_old_keys_in_steps_while_they_change() {
     }
     limit(shard, "a*", u64::MAX, u64::MAX);
     assert_eq!(used(shard, "a").0, QUOTA_COUNT_KEYS_MAX);
+    limit(shard, "z*", 1, 9);
+    assert!(
+        fits(shard, &[set("z1", "")]) && !fits(shard, &[set("z2", "")]),
+        "no wait for the other"
+    );
     // Before the cursor, at the cursor, behind the cursor.
     assert!(fits(shard, &[delete("a4095"), delete("a4096"), set("a8999", "1"), set("a9", "")]));
     for _ in 0..2 {

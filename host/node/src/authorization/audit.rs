@@ -12,6 +12,7 @@
 use std::sync::{Arc, Weak};
 
 use aspen_core::access::{AuditEvent, AuditKind};
+use aspen_core::audited::fingerprint;
 use aspen_core::codec::decode;
 use aspen_core::ids::Timestamp;
 use aspen_core::key::KeyRange;
@@ -22,7 +23,7 @@ use aspen_core::view::HostError;
 use aspen_net::Origin;
 use tokio::time::sleep;
 
-use crate::context::{NodeContext, WaitingRefusals};
+use crate::context::{AuditQueue, NodeContext};
 use crate::limits::{AUDIT_PAGE_EVENTS, AUDIT_PAUSE, AUDIT_REPEAT_MS};
 use crate::replica::failed;
 use crate::system::{self, key_of, write_of};
@@ -36,23 +37,28 @@ pub fn is_on(node: &NodeContext) -> bool {
 }
 
 /// Writes a change to the log, and waits until the event is committed.
-pub async fn record_change(node: &NodeContext, from: Origin, what: &str) -> Result<(), ErrorReply> {
+pub async fn record_change(
+    node: &NodeContext,
+    kind: AuditKind,
+    from: Origin,
+    what: &str,
+) -> Result<(), ErrorReply> {
     system::caught_up(node).await?;
     let event = event(node, from, what);
     let is_repeat =
         |last: &AuditEvent| last.is_like(&event) && event.time.since(last.time) < AUDIT_REPEAT_MS;
-    append(node, AuditKind::Change, std::slice::from_ref(&event), is_repeat).await
+    append(node, kind, std::slice::from_ref(&event), is_repeat).await
 }
 
 /// Notes a refusal for the log.
 pub fn note_refusal(node: &NodeContext, kind: AuditKind, from: Origin, what: &str) {
     if is_on(node) {
-        node.refusals().add(kind, event(node, from, what));
+        node.audit_queue().add(kind, event(node, from, what));
     }
 }
 
 /// Writes refusals to the log, until the node is gone.
-pub async fn record_refusals(node: Weak<NodeContext>, waiting: Arc<WaitingRefusals>) {
+pub async fn record_refusals(node: Weak<NodeContext>, waiting: Arc<AuditQueue>) {
     loop {
         for (kind, events) in waiting.take().await {
             let Some(node) = node.upgrade() else { return };
@@ -81,10 +87,13 @@ pub async fn page(node: &NodeContext, kind: AuditKind, after: u64) -> Result<Res
 }
 
 fn event(node: &NodeContext, from: Origin, what: &str) -> AuditEvent {
-    let principal = node.access().grants().find(from.id).and_then(|it| it.principal.clone());
+    let principal = node.access().grants().find(from.id).and_then(|it| it.principal.get().cloned());
+    let (what, rest) = what.split_at(what.floor_char_boundary(ACCESS_EVENT_BYTES_MAX));
     // The text has words of a client, and is shown on a terminal.
-    let what =
-        what[..what.floor_char_boundary(ACCESS_EVENT_BYTES_MAX)].replace(char::is_control, "?");
+    let mut what = what.replace(char::is_control, "?");
+    if !rest.is_empty() {
+        what += &format!("... ({})", fingerprint(rest.as_bytes()));
+    }
     AuditEvent {
         time: Timestamp::new(node.clock().now_ms()),
         node: node.id(),
@@ -108,6 +117,7 @@ async fn append(
         }
         events.iter().try_for_each(|event| push(kind, head, event, writes)).map(|()| true)
     };
+    let _turn = node.audit_queue().turns[kind as usize].lock().await;
     system::update_with(node, &format!("audit/{}", kind.as_str()), add).await.map(drop)
 }
 

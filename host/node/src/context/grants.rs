@@ -45,8 +45,7 @@ impl Grants {
     /// The grants before there is a list: `clients` may do everything.
     pub fn new(clients: impl IntoIterator<Item = PeerId>) -> Grants {
         let by_key = clients.into_iter();
-        let by_key =
-            by_key.map(|key| (key, Arc::new(KnownClient::new(Grant::admin(), None)))).collect();
+        let by_key = by_key.map(|key| (key, Arc::new(KnownClient::new(Grant::admin())))).collect();
         let held = watch::Sender::new(HeldGrants { epoch: 0, by_key, list: AccessList::default() });
         Grants {
             held,
@@ -97,16 +96,19 @@ impl Grants {
             for (name, principal) in &list.principals {
                 let key = PeerId::from_bytes(*principal.key.as_bytes());
                 let grant = list.grant(principal);
-                let named =
-                    Some(CallerPrincipal { name: name.clone(), roles: principal.roles.clone() });
+                let named = CallerPrincipal { name: name.clone(), roles: principal.roles.clone() };
+                // The first list gives founders their names, and sends nobody away.
+                let is_named =
+                    |client: &KnownClient| client.principal.get().is_none_or(|it| *it == named);
                 let grant = match before.remove(&key) {
-                    Some(same) if same.grant == grant && same.principal == named => same,
+                    Some(same) if same.grant == grant && is_named(&same) => same,
                     Some(other) => {
                         replaced.push(Arc::downgrade(&other));
-                        Arc::new(KnownClient::new(grant, named))
+                        Arc::new(KnownClient::new(grant))
                     }
-                    None => Arc::new(KnownClient::new(grant, named)),
+                    None => Arc::new(KnownClient::new(grant)),
                 };
+                grant.principal.get_or_init(|| named);
                 by_key.insert(key, grant);
             }
             replaced.extend(before.values().map(Arc::downgrade));

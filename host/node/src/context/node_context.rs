@@ -19,9 +19,9 @@ use tokio::time::timeout;
 
 use super::access::{Access, Members};
 use super::attempts::Attempts;
+use super::audit_queue::AuditQueue;
 use super::figures::RequestFigures;
 use super::opener::ReplicaOpener;
-use super::refusals::WaitingRefusals;
 use super::slot::ReplicaSlot;
 use crate::admission::AdmissionControl;
 use crate::clock::NodeClock;
@@ -47,7 +47,7 @@ pub struct NodeContext {
     /// Calls are refused that use keys of another tag than that of their own key.
     checks_tags: AtomicBool,
     has_newest_protocol: AtomicBool,
-    refusals: Arc<WaitingRefusals>,
+    audit_queue: Arc<AuditQueue>,
     tasks: NodeTasks,
 }
 
@@ -65,7 +65,7 @@ impl NodeContext {
             stopping: AtomicBool::new(false),
             checks_tags: AtomicBool::new(false),
             has_newest_protocol: AtomicBool::new(false),
-            refusals: Arc::default(),
+            audit_queue: Arc::default(),
             tasks: NodeTasks::default(),
             opener,
         }
@@ -165,9 +165,9 @@ impl NodeContext {
         &self.has_newest_protocol
     }
 
-    /// Returns the refusals that are not in the audit log yet.
-    pub fn refusals(&self) -> &Arc<WaitingRefusals> {
-        &self.refusals
+    /// Returns the events that are not in the audit log yet.
+    pub fn audit_queue(&self) -> &Arc<AuditQueue> {
+        &self.audit_queue
     }
 
     /// Returns this node's copy of the placement map.

@@ -4,7 +4,7 @@
 //! afterwards, so the bucket may go below zero, and a request of any size passes once. Promises that a client over its budget
 //! costs the node a look at the bucket. Leaves out other nodes: each has a bucket of its own.
 
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use aspen_core::access::Grant;
@@ -21,8 +21,8 @@ const UNIT_FUEL: u64 = 1_000_000;
 /// A client of the access list.
 pub struct KnownClient {
     pub grant: Grant,
-    /// `None` before there is a list.
-    pub principal: Option<CallerPrincipal>,
+    /// Empty before there is a list.
+    pub principal: OnceLock<CallerPrincipal>,
     usage: Mutex<Usage>,
 }
 
@@ -38,8 +38,8 @@ struct Usage {
 
 impl KnownClient {
     /// Begins to count.
-    pub fn new(grant: Grant, principal: Option<CallerPrincipal>) -> KnownClient {
-        KnownClient { grant, principal, usage: Mutex::default() }
+    pub fn new(grant: Grant) -> KnownClient {
+        KnownClient { grant, principal: OnceLock::new(), usage: Mutex::default() }
     }
 
     /// Returns the time until the client has a budget again, if it has none now, and counts the refusal.
@@ -102,7 +102,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn client_over_its_budget_waits_until_its_costs_are_paid() {
-        let client = KnownClient::new(Grant::admin().with_budget(Some(10)), None);
+        let client = KnownClient::new(Grant::admin().with_budget(Some(10)));
         assert_eq!(client.must_wait(), None);
         // A request of any size passes once.
         client.note_request(4096 * 20, 4_000_000);

@@ -1,21 +1,29 @@
 //! Changes of the placement map that an operator asks for.
 //!
-//! Promises that a change which was reported is committed. Leaves out the rules of changes
+//! Promises that a change which was reported is committed, and that an invitation lets one node in: the commit that
+//! adds the node notes the use of the invitation. Leaves out the rules of changes
 //! (`aspen_core::placement::Placement`) and the moves that follow (`reconcile.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::placement::{Placement, PlacementChange, PlacementError};
+use aspen_core::ids::{Caller, NodeId, ShardId};
+use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
 use aspen_core::protocol::{ErrorReply, Response};
+use aspen_core::transaction::WriteOp;
 use futures::future::join_all;
 
 use crate::context::{NodeContext, led_and_ready};
-use crate::placement::map::{look_at_map, update};
+use crate::placement::map::look_at_map;
+use crate::replica::failed;
+use crate::system::{latest, stored, update_with, write_of};
 
-/// Changes the map, as the leader of the system group.
-pub async fn change(node: &NodeContext, change: PlacementChange) -> Result<Response, ErrorReply> {
+/// Changes the map, as the leader of the system group. `invited` is a client that may add one node.
+pub async fn change(
+    node: &NodeContext,
+    change: PlacementChange,
+    invited: Option<Caller>,
+) -> Result<Response, ErrorReply> {
     led_and_ready(node, ShardId::SYSTEM).await?;
     look_at_map(node);
     if node.map().epoch == 0 {
@@ -27,15 +35,44 @@ pub async fn change(node: &NodeContext, change: PlacementChange) -> Result<Respo
         _ => alive(node).await,
     };
     let given = Mutex::new(None);
-    let make = |placement: &mut Placement| {
+    let make = |placement: &mut Placement, also: &mut Vec<WriteOp>| {
         let before = placement.clone();
-        let node = placement.change(&change, &alive).map_err(refusal)?;
-        *given.lock().expect("no panic under the lock") = node;
+        let added = placement.change(&change, &alive).map_err(refusal)?;
+        if let Some(by) = invited {
+            also.push(use_invitation(node, by, added)?);
+        }
+        *given.lock().expect("no panic under the lock") = added;
         Ok(*placement != before)
     };
-    let map = update(node, make).await?;
+    let map = update_with(node, PLACEMENT_KEY, make).await?;
     let node = given.into_inner().expect("no panic under the lock");
     Ok(Response::Placed { epoch: map.epoch, node })
+}
+
+/// Fails if [`change`] would refuse an invited client now.
+pub async fn check_invitation(
+    node: &NodeContext,
+    change: &PlacementChange,
+    by: Caller,
+) -> Result<(), ErrorReply> {
+    let mut placement = latest::<Placement>(node, PLACEMENT_KEY).await?.value;
+    use_invitation(node, by, placement.change(change, &BTreeSet::new()).map_err(refusal)?).map(drop)
+}
+
+/// Returns the write that notes the node which a client has let in. A repeated request finds the same id; a removed node
+/// that comes back would get a new one.
+fn use_invitation(
+    node: &NodeContext,
+    by: Caller,
+    added: Option<NodeId>,
+) -> Result<WriteOp, ErrorReply> {
+    let name = format!("invited/{by}");
+    let used: Option<NodeId> = stored(node, &name).map_err(failed)?.and_then(|used| used.value);
+    if used.is_none() || used == added {
+        write_of(&name, &added)
+    } else {
+        Err(ErrorReply::JoinUsed)
+    }
 }
 
 /// Returns the nodes that answer now.

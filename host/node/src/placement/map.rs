@@ -1,4 +1,4 @@
-//! This node's copy of the placement map, and the one way to change the map.
+//! This node's copy of the placement map, and changes of the map.
 //!
 //! The map is a value of the system group ([`crate::system`]). Promises that the copy's epoch only rises, and that a
 //! change that was reported is committed. Leaves out the rules of changes (`aspen_core::placement::Placement`) and the

@@ -3,17 +3,22 @@
 //! Promises that such a request is done only if all nodes can follow, with the signature that its name demands, and after
 //! the audit log has the request. Leaves out permissions, which `serve.rs` has checked.
 
-use aspen_core::access::Grant;
+use aspen_core::access::{AuditKind, Grant};
 use aspen_core::codec::decode;
-use aspen_core::ids::Caller;
-use aspen_core::placement::PlacementChange;
+use aspen_core::ids::{Caller, ShardId};
 use aspen_core::protocol::{ErrorReply, Outcome, Request, Response};
 use aspen_core::refusal::Refusal;
-use aspen_net::Origin;
+use aspen_net::{Origin, PeerId};
 
-use crate::authorization::{audit, check_signature, use_join};
-use crate::context::NodeContext;
+use crate::authorization::{audit, check_signature};
+use crate::context::{NodeContext, led};
+use crate::placement::check_invitation;
 use crate::protocol;
+
+/// Returns the key of a client that changes the placement map by an invitation: any but an administrator.
+pub fn invited(from: PeerId, grant: &Grant) -> Option<Caller> {
+    (!grant.is_admin()).then(|| Caller::new(*from.as_bytes()))
+}
 
 /// Fails unless the change may be made now. `what` is the change in words.
 pub async fn before(
@@ -21,20 +26,27 @@ pub async fn before(
     from: Origin,
     grant: &Grant,
     request: &Request,
-    what: &str,
+    (kind, what): &(AuditKind, String),
 ) -> Result<(), ErrorReply> {
     if protocol::needs_newest(request) {
         protocol::require_newest(node).await?;
     }
+    // A node that only names the leader records nothing.
     match request {
-        Request::Write { command, .. } => check_signature(node, command).await?,
-        Request::Place(PlacementChange::AddNode { address }) if !grant.is_admin() => {
-            use_join(node, Caller::new(*from.id.as_bytes()), address).await?;
+        Request::Write { shard, command, .. } => {
+            led(node, *shard)?;
+            check_signature(node, command).await?;
+        }
+        Request::Place(change) => {
+            led(node, ShardId::SYSTEM)?;
+            if let Some(by) = invited(from.id, grant) {
+                check_invitation(node, change, by).await?;
+            }
         }
         _ => {}
     }
     if audit::is_on(node) || matches!(request, Request::ChangeAccess(_)) {
-        audit::record_change(node, from, what).await?;
+        audit::record_change(node, *kind, from, what).await?;
     }
     Ok(())
 }
@@ -43,7 +55,7 @@ pub async fn before(
 pub async fn after(
     node: &NodeContext,
     from: Origin,
-    what: &str,
+    (kind, what): &(AuditKind, String),
     answer: &Result<Response, ErrorReply>,
 ) {
     use ErrorReply::{BadComponent, Invalid, NotFound, Unsigned};
@@ -61,6 +73,7 @@ pub async fn after(
     };
     if audit::is_on(node) {
         // The client gets its answer in any case.
-        let _ = audit::record_change(node, from, &format!("not done: {what}: {reason}")).await;
+        let _ =
+            audit::record_change(node, *kind, from, &format!("not done: {what}: {reason}")).await;
     }
 }

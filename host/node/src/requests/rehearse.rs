@@ -41,7 +41,7 @@ pub async fn rehearse(
     let context = Context { shard, router, time, seed, caller, profile };
     // The change log has the key alone: the roles are those of now.
     let client = node.access().grants().find(PeerId::from_bytes(*caller.as_bytes()));
-    let principal = client.and_then(|client| client.principal.clone());
+    let principal = client.and_then(|client| client.principal.get().cloned());
     let call = |component| {
         let (key, function, args) = (key.clone(), function.clone(), args.clone());
         let component = ComponentRef::Hash(component).stamped(None, principal.clone());

@@ -134,7 +134,7 @@ async fn authorized(
     let client = served.client.insert(authorization::allowed(node, from)?);
     let grant = &client.grant;
     authorization::within_budget(client, &request)?;
-    authorization::stamp(node, client.principal.as_ref(), &mut request);
+    authorization::stamp(node, client.principal.get(), &mut request);
     authorize(grant, &request).map_err(|needs| {
         client.note_denied();
         ErrorReply::Denied { needs }
@@ -162,12 +162,12 @@ async fn audited(
 ) -> Result<Response, ErrorReply> {
     must_answer(node, &request)?;
     let change = change_of(&request);
-    if let Some(what) = &change {
-        Box::pin(administration::before(node, from, grant, &request, what)).await?;
+    if let Some(change) = &change {
+        Box::pin(administration::before(node, from, grant, &request, change)).await?;
     }
     let answer = answer(node, from.id, time, grant, request, waits).await;
-    if let Some(what) = &change {
-        Box::pin(administration::after(node, from, what, &answer)).await;
+    if let Some(change) = &change {
+        Box::pin(administration::after(node, from, change, &answer)).await;
     }
     answer
 }
@@ -206,7 +206,9 @@ async fn answer(
         Request::SwitchProfile { shard, profile } => {
             functions::switch_profile(node, shard, profile).await
         }
-        Request::Place(change) => Box::pin(placement::change(node, change)).await,
+        Request::Place(change) => {
+            Box::pin(placement::change(node, change, administration::invited(from, grant))).await
+        }
         Request::Across { shard, request, transact } => {
             Box::pin(across::transact(node, from, shard, request, &transact)).await
         }

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::across::{locked_by, wait_for};
 use crate::admission::{Executor, Pass};
+use crate::authorization::check_signature;
 use crate::context::{NodeContext, led};
 use crate::functions::{check_staged, compile_everywhere};
 use crate::limits::LOCKED_WAIT;
@@ -47,6 +48,10 @@ pub async fn write(
     note(&mut waits.checks, &mut since);
     if let Some(refusal) = checked? {
         return Ok(Response::Outcome(encode(&Outcome::Refused(refusal))));
+    }
+    if matches!(command, Command::Upload(_) | Command::FinishUpload { .. }) {
+        // Once more: the publisher may have been removed while the component was compiled.
+        Box::pin(check_signature(node, &command)).await?;
     }
     if let Command::Call(call) | Command::Schedule(NewSchedule { call, .. }) = &command {
         Box::pin(check_tags(node, from, shard, call)).await?;

@@ -1,4 +1,4 @@
-//! Refusals that wait to be written to the audit log.
+//! Events that wait to be written to the audit log.
 //!
 //! Promises bounded memory, and that every refusal is counted. Leaves out the log (`authorization/audit.rs`).
 
@@ -10,14 +10,16 @@ use tokio::sync::Notify;
 
 use crate::limits::AUDIT_WAITING_MAX;
 
-/// The refusals of this node that are not in the audit log yet.
+/// The events of this node that are not in the audit log yet.
 #[derive(Default)]
-pub struct WaitingRefusals {
+pub struct AuditQueue {
     events: Mutex<BTreeMap<AuditKind, Vec<AuditEvent>>>,
     added: Notify,
+    /// For each kind; held while events are committed, for commits at the same time conflict with each other.
+    pub turns: [tokio::sync::Mutex<()>; AuditKind::ALL.len()],
 }
 
-impl WaitingRefusals {
+impl AuditQueue {
     /// Adds a refusal, or counts it with an equal one.
     pub fn add(&self, kind: AuditKind, mut event: AuditEvent) {
         let mut all = self.events.lock().expect("no panic while the lock is held");
@@ -50,7 +52,7 @@ mod tests {
             let (time, node, from, what) = Default::default();
             AuditEvent { time, node, by: by.to_string(), from, what, count: 1 }
         };
-        let waiting = WaitingRefusals::default();
+        let waiting = AuditQueue::default();
         (0..1000).chain([0]).for_each(|by| waiting.add(AuditKind::Stranger, event(by)));
         waiting.add(AuditKind::Denial, event(7));
         let all = waiting.take().await;
