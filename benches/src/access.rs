@@ -1,56 +1,62 @@
-//! The cost of permissions: puts by an administrator of a cluster without an access list, and by a client that may write some
-//! keys and has a budget, in turns.
+//! The cost of permissions and quotas: one check, and puts with and without them, in many short turns.
 
-use std::process::Command;
-use std::time::Duration;
+use std::hint::black_box;
+use std::time::{Duration, Instant};
 
-use aspen_client::Client;
-use tokio::runtime::Runtime;
-use tokio_real as tokio;
+use aspen_client::{Client, Key, QuotaLimit, ShardId, Transact, Value, WriteOp};
+use aspen_core::access::Grant;
+use aspen_core::authorize::authorize;
+use aspen_core::protocol::{Command, Request};
 
 use crate::cluster::Cluster;
-use crate::dev;
 use crate::failure::Failure;
 use crate::load::{self, THREE_NODES};
 
-/// Turns of each cluster.
-const TURNS: usize = 5;
-
-/// Measures puts with 256 in flight.
+/// Measures puts with 256 in flight, on one cluster: two clusters differ by more than a check costs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
-    println!("\nputs with and without an access list, 256 in flight ({THREE_NODES})");
-    let folders = [tempfile::tempdir_in("target")?, tempfile::tempdir_in("target")?];
-    let open = Cluster::start(folders[0].path(), 3, 1)?;
-    let guarded = Cluster::start(folders[1].path(), 3, 1)?;
-    let ticket = folders[1].path().join("writer");
-    let access = |args: &[&str]| {
-        let mut command = Command::new(dev::aspen()?);
-        command.arg("--connect").arg(guarded.folder()).arg("access").args(args);
-        let output = command.output()?;
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        if output.status.success() { Ok(()) } else { Err(Failure::from(errors)) }
-    };
-    access(&["role", "writer", "write:key-*", "read:other-*", "call:bank"])?;
-    let file = ticket.to_string_lossy();
-    access(&["add", "bench", "--role", "writer", "--budget", "100000000", "--ticket", &file])?;
-    let runtime = Runtime::new()?;
-    let writer = std::fs::read_to_string(&ticket)?;
-    let (without, with) = runtime.block_on(async {
-        Ok::<_, Failure>((open.client().await?, Client::connect(&writer).await?))
-    })?;
-    let mut ratios = vec![];
-    for _ in 0..TURNS {
-        let rate = |client| {
-            let run = load::run(client, load::put, 256, time);
-            runtime.block_on(run).map(|measured| measured.rate)
+    check()?;
+    println!("puts, 256 in flight: {THREE_NODES}");
+    let folder = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    cluster.run(&["access", "role", "writer", "write:key-*", "read:other-*", "call:bank"])?;
+    let writer =
+        cluster.run(&["access", "add", "bench", "--role", "writer", "--budget", "100000000"])?;
+    load::client_runtime()?.block_on(async {
+        let (admin, writer) = (cluster.client().await?, Client::connect(&writer).await?);
+        let rate = async |client: &Client, time| {
+            Ok::<_, Failure>(load::run(client, load::put, 256, time).await?.rate)
         };
-        let (without, with) = (rate(&without)?, rate(&with)?);
-        println!("  without {without:>8.0}/s, with {with:>8.0}/s, ratio {:.3}", with / without);
-        ratios.push(with / without);
-    }
-    ratios.sort_by(f64::total_cmp);
-    println!("  the middle ratio: {:.3}", ratios[TURNS / 2]);
-    runtime.block_on(async { tokio::join!(without.close(), with.close()) });
-    open.stop()?;
-    guarded.stop()
+        rate(&admin, time).await?;
+        let by =
+            async |is_checked, time| rate(if is_checked { &writer } else { &admin }, time).await;
+        load::in_turns("with a role and a budget, against an administrator", time, by).await?;
+        let prefix = "key-*".parse()?;
+        let under = async |has_quota: bool, time| {
+            let limit = QuotaLimit { keys: Some(1 << 40), bytes: Some(1 << 50) };
+            admin.set_quota(&prefix, has_quota.then_some(limit)).await?;
+            while admin.quotas().await?.iter().any(|quota| !quota.is_counted) {}
+            rate(&admin, time).await
+        };
+        load::in_turns("under a quota, against without", time, under).await?;
+        tokio_real::join!(admin.close(), writer.close());
+        Ok::<_, Failure>(())
+    })?;
+    cluster.stop()
+}
+
+/// Prints the time of the check of one put, for which the last of 16 permissions counts.
+fn check() -> Result<(), Failure> {
+    const CHECKS: u32 = 1_000_000;
+    let permissions = (10..26).map(|team| format!("write:team-{team}/*").parse());
+    let grant = Grant::new(permissions.collect::<Result<Vec<_>, _>>()?, None);
+    let put = Transact::writes([WriteOp::set(Key::new("team-25/key")?, Value::new("value")?)]);
+    let request =
+        Request::Write { shard: ShardId::new(0), request: None, command: Command::Transact(put) };
+    let begun = Instant::now();
+    let allowed = (0..CHECKS).filter(|_| authorize(&grant, black_box(&request)).is_ok()).count();
+    println!(
+        "\n{allowed} puts allowed by one of 16 permissions: {:?} each",
+        begun.elapsed() / CHECKS
+    );
+    Ok(())
 }

@@ -71,18 +71,9 @@ async fn watch(
 ) -> Result<(), Failure> {
     let rate = async || Ok::<_, Failure>(load::run(client, load::put, IN_FLIGHT, time).await?.rate);
     let before = rate().await?;
-    let (clients, mut watches) = open(cluster, watchers).await?;
+    let (clients, watches) = open(cluster, watchers).await?;
     let with = (rate().await? + rate().await?) / 2.0;
-    let mut took = vec![];
-    for _ in 0..(TOLD * 100 / watchers).clamp(5, TOLD) {
-        let asked = Instant::now();
-        client.put("told", "x").await?;
-        watches = all_told(watches).await?;
-        took.push(asked.elapsed());
-    }
-    took.sort();
-    let median = took[took.len() / 2].as_secs_f64() * 1e3;
-    drop(watches);
+    let median = until_told(client, watches).await?;
     for client in clients {
         client.close().await;
     }
@@ -94,8 +85,24 @@ async fn watch(
     Ok(())
 }
 
+/// Returns the median of the milliseconds from a put of the watched key until all watches are told.
+pub async fn until_told(client: &Client, mut watches: Vec<Watch>) -> Result<f64, Failure> {
+    let mut took = vec![];
+    for _ in 0..(TOLD * 100 / watches.len()).clamp(5, TOLD) {
+        let asked = Instant::now();
+        client.put("told", "x").await?;
+        watches = all_told(watches).await?;
+        took.push(asked.elapsed());
+    }
+    took.sort();
+    Ok(took[took.len() / 2].as_secs_f64() * 1e3)
+}
+
 /// Opens watches of one key, a thousand on each connection.
-async fn open(cluster: &Cluster, watchers: usize) -> Result<(Vec<Client>, Vec<Watch>), Failure> {
+pub async fn open(
+    cluster: &Cluster,
+    watchers: usize,
+) -> Result<(Vec<Client>, Vec<Watch>), Failure> {
     let (mut clients, mut watches) = (vec![], vec![]);
     while watches.len() < watchers {
         let client = cluster.client().await?;

@@ -19,31 +19,43 @@ use crate::scan::{KEYS, fill};
 const SHARDS: u16 = 8;
 
 /// Small writes a second beside the removal.
-const RATE: u64 = 2_000;
+const RATE: u64 = 1_000;
 
 /// Writes and deletes, in equal parts after each of which the first node is looked at.
 const WRITES: u64 = 10_000_000;
-const PARTS: u64 = 10;
+const PARTS: u64 = 50;
 const CHURNED_KEYS: u64 = 10_000;
 const IN_FLIGHT: usize = 256;
 
-/// Measures both on three nodes.
-pub fn measure(time: Duration) -> Result<(), Failure> {
+/// Measures the removal on three nodes.
+pub fn removal(time: Duration) -> Result<(), Failure> {
     let folder = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(folder.path(), 3, SHARDS)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     println!("\nremoval of {KEYS} keys of 100 bytes: {}", load::THREE_NODES);
     runtime.block_on(fill(&client, SHARDS))?;
+    // Until the flushes and snapshots of the million are over.
+    std::thread::sleep(2 * time);
     let small = PacedWrites::start(&runtime, &client, RATE);
-    std::thread::sleep(time);
+    std::thread::sleep(2 * time);
     small.finish(&runtime)?.print("small writes before");
     let (begun, small) = (Instant::now(), PacedWrites::start(&runtime, &client, RATE));
     let removed = runtime.block_on(client.delete_range(KeyRange::prefix("key-"), |_| {}))?;
     let took = begun.elapsed().as_secs_f64();
     small.finish(&runtime)?.print("small writes beside the removal");
     println!("{removed} keys removed in {took:.1} s");
+    runtime.block_on(client.close());
+    cluster.stop()
+}
 
+/// Measures the writes and deletes on three nodes.
+pub fn measure() -> Result<(), Failure> {
+    let folder = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let runtime = load::client_runtime()?;
+    let client = runtime.block_on(cluster.client())?;
+    let mut series = ["disk, MiB", "memory, MB", "open files"].map(|title| (title, vec![]));
     println!(
         "\n{WRITES} puts and deletes over {CHURNED_KEYS} keys; disk, memory and open files of one node"
     );
@@ -56,11 +68,16 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         let files = std::fs::read_dir(format!("/proc/{process}/fd"))?.count();
         let memory = megabytes(process, "VmRSS").ok_or("no VmRSS")?;
         let disk = disk::bytes(&node) >> 20;
+        series
+            .iter_mut()
+            .zip([disk as f64, memory, files as f64])
+            .for_each(|(all, now)| all.1.push(now));
         println!(
             "{:>9}  {rate:>7.0}/s  {disk:>5} MiB  {memory:>4.0} MB  {files:>3} files",
             part * WRITES / PARTS
         );
     }
+    crate::plot::write("churn", "10 million writes", &series)?;
     runtime.block_on(client.close());
     cluster.stop()
 }

@@ -96,6 +96,16 @@ impl Cluster {
         Ok(node.child.id())
     }
 
+    /// Runs a command of `aspen` on the cluster, and returns its output.
+    pub fn run(&self, args: &[&str]) -> Result<String, Failure> {
+        let output =
+            Command::new(aspen()?).arg("--connect").arg(&self.folder).args(args).output()?;
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout)?),
+            false => Err(String::from_utf8(output.stderr)?.into()),
+        }
+    }
+
     /// Connects a client that works on the calling runtime.
     pub async fn client(&self) -> Result<Client, Failure> {
         let ticket = std::fs::read_to_string(self.folder.join("ticket"))?;

@@ -64,7 +64,7 @@ fn figure(line: &str) -> Option<(String, f64, f64)> {
     Some((load, rate.trim().parse().ok()?, time.trim().parse().ok()?))
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
+pub fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures.get(figures.len() / 2).copied().unwrap_or(f64::NAN)
 }

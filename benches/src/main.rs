@@ -27,9 +27,12 @@ mod load;
 mod machine;
 mod moving;
 mod paced;
+mod peers;
+mod plot;
 mod scale;
 mod scan;
 mod shards;
+mod strangers;
 mod transactions;
 
 use std::path::{Path, PathBuf};
@@ -76,8 +79,12 @@ enum Part {
     Embedded,
     /// Puts and calls from Python and Node.js, beside the client in Rust.
     Clients,
-    /// Puts with and without an access list.
+    /// The costs of permissions and quotas.
     Access,
+    /// The latency of a client beside 10,000 connections without rights.
+    Strangers,
+    /// Puts, gets and watches in turns with etcd, if it is installed.
+    Peers,
     /// Transactions on three nodes, with and without contention.
     Transactions,
     /// The costs of the change log, and of those who watch.
@@ -94,7 +101,9 @@ enum Part {
     Moving,
     /// The room on the disk while large values replace each other.
     Disk,
-    /// The removal of a million keys, and ten million writes and deletes over few keys.
+    /// The removal of a million keys, beside other writes.
+    Removal,
+    /// Ten million writes and deletes over few keys.
     Churn,
     /// A million keys with a time to live: their memory, and how fast they leave.
     Expiry,
@@ -180,11 +189,20 @@ fn run(options: &Options) -> Result<(), Failure> {
     if wanted(Part::Moving) {
         moving::measure(time, options.rate)?;
     }
+    measure_large(&wanted, time)?;
+    if wanted(Part::Idle) { idle(options) } else { Ok(()) }
+}
+
+/// Measures what takes many keys or bytes.
+fn measure_large(wanted: &dyn Fn(Part) -> bool, time: Duration) -> Result<(), Failure> {
     if wanted(Part::Disk) {
         disk::measure(time)?;
     }
     if wanted(Part::Churn) {
-        churn::measure(time)?;
+        churn::measure()?;
+    }
+    if wanted(Part::Removal) {
+        churn::removal(time)?;
     }
     if wanted(Part::Expiry) {
         expiry::measure()?;
@@ -195,10 +213,10 @@ fn run(options: &Options) -> Result<(), Failure> {
     if wanted(Part::Scale) {
         scale::measure()?;
     }
-    if wanted(Part::Idle) { idle(options) } else { Ok(()) }
+    Ok(())
 }
 
-/// Measures what depends on the language or the permissions of a client.
+/// Measures what depends on the client: its language, its permissions, the store that it asks.
 fn measure_clients(
     wanted: &dyn Fn(Part) -> bool,
     bank: &[u8],
@@ -209,6 +227,12 @@ fn measure_clients(
     }
     if wanted(Part::Clients) {
         clients::measure(bank, time)?;
+    }
+    if wanted(Part::Strangers) {
+        strangers::measure()?;
+    }
+    if wanted(Part::Peers) {
+        peers::measure(time)?;
     }
     if wanted(Part::Access) { access::measure(time) } else { Ok(()) }
 }

@@ -56,8 +56,8 @@ pub struct WriteDelays {
 }
 
 impl WriteDelays {
-    /// Prints a line.
-    pub fn print(mut self, what: &str) {
+    /// Prints a line, and returns the p99 in milliseconds.
+    pub fn print(mut self, what: &str) -> f64 {
         self.latencies.sort();
         let at = |part: usize| {
             let at = (self.latencies.len() * part / 1000).min(self.latencies.len() - 1);
@@ -71,6 +71,7 @@ impl WriteDelays {
             at(1000),
             self.failed
         );
+        at(990)
     }
 }
 

@@ -1,0 +1,129 @@
+//! Aspen and etcd in turns: three processes each, the same loads, both with fsync on a majority.
+//!
+//! Finds `etcd` on the search path. Its client is the program in `benches/etcd`.
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use aspen_client::Client;
+use futures::future::{join_all, try_join_all};
+
+use crate::cluster::Cluster;
+use crate::compare::median;
+use crate::failure::Failure;
+use crate::{changes, load};
+
+const TURNS: usize = 3;
+
+/// The loads: their kind, the requests in flight or the watches, and the connections.
+const LOADS: [(&str, usize, usize); 8] = [
+    ("put", 1, 1),
+    ("put", 256, 1),
+    ("put", 256, 256),
+    ("get", 1, 1),
+    ("get", 256, 1),
+    ("watch", 1, 1),
+    ("watch", 100, 1),
+    ("watch", 10_000, 10),
+];
+
+/// The members of etcd; killed however this ends.
+struct Etcd(Vec<Child>);
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        for member in &mut self.0 {
+            // Ended already: then there is nothing to kill.
+            let _ = member.kill().and_then(|()| member.wait());
+        }
+    }
+}
+
+/// Measures every load on both.
+pub fn measure(time: Duration) -> Result<(), Failure> {
+    let Ok(version) = Command::new("etcd").arg("--version").output() else {
+        println!("\nAspen against etcd: NOT RUN, etcd is not installed");
+        return Ok(());
+    };
+    let version = String::from_utf8(version.stdout)?;
+    println!(
+        "\nAspen against {}; medians of {TURNS} turns",
+        version.lines().next().unwrap_or_default()
+    );
+    let folder = tempfile::tempdir_in("target")?;
+    let _etcd = start_etcd(folder.path())?;
+    let cluster = Cluster::start(&folder.path().join("aspen"), 3, 1)?;
+    let runtime = load::client_runtime()?;
+    for load @ (kind, count, connections) in LOADS {
+        let mut figures: [Vec<f64>; 4] = Default::default();
+        for _ in 0..TURNS {
+            let both = [runtime.block_on(on_aspen(&cluster, load, time))?, on_etcd(load, time)?];
+            figures.iter_mut().zip(both.concat()).for_each(|(all, figure)| all.push(figure));
+        }
+        let [rate, p50, its_rate, its_p50] = figures.map(median);
+        print!(
+            "{kind:<5} {count:>5} over {connections:>3} connections: p50 {:.2}x ({p50:.2}, {its_p50:.2} ms)",
+            p50 / its_p50
+        );
+        match kind {
+            "watch" => println!(),
+            _ => println!(", rate {:.2}x ({rate:.0}, {its_rate:.0}/s)", rate / its_rate),
+        }
+    }
+    cluster.stop()
+}
+
+/// Returns the rate and the p50 in milliseconds; of watches the time from a put until all are told.
+async fn on_aspen(
+    cluster: &Cluster,
+    (kind, count, connections): (&str, usize, usize),
+    time: Duration,
+) -> Result<[f64; 2], Failure> {
+    let mut clients = try_join_all((0..connections).map(|_| cluster.client())).await?;
+    let figures = if kind == "watch" {
+        let (watching, watches) = changes::open(cluster, count).await?;
+        clients.extend(watching);
+        [0.0, changes::until_told(&clients[0], watches).await?]
+    } else {
+        let each = clients.iter().cycle().take(count).cloned().collect();
+        let measured =
+            load::run_each(each, if kind == "put" { load::put } else { load::get }, time).await?;
+        [measured.rate, measured.p50.as_secs_f64() * 1e3]
+    };
+    join_all(clients.iter().map(Client::close)).await;
+    Ok(figures)
+}
+
+fn on_etcd(
+    (kind, count, connections): (&str, usize, usize),
+    time: Duration,
+) -> Result<[f64; 2], Failure> {
+    let mut cargo = Command::new("cargo");
+    cargo.args(
+        "run --quiet --release --manifest-path benches/etcd/Cargo.toml --target-dir target/etcd --"
+            .split(' '),
+    );
+    cargo.arg(kind).args([count, connections, time.as_secs() as usize].map(|it| it.to_string()));
+    cargo.args([1, 2, 3].map(client_address)).stderr(Stdio::inherit());
+    Ok(serde_json::from_slice(&cargo.output()?.stdout)?)
+}
+
+fn client_address(member: u8) -> String {
+    format!("127.0.0.1:2379{member}")
+}
+
+fn start_etcd(folder: &Path) -> Result<Etcd, Failure> {
+    let peer = |member| format!("http://127.0.0.1:2380{member}");
+    let all = [1, 2, 3].map(|member| format!("{member}={}", peer(member))).join(",");
+    let mut members = Etcd(vec![]);
+    for member in 1..=3 {
+        let (peer, client) = (peer(member), format!("http://{}", client_address(member)));
+        let mut etcd = Command::new("etcd");
+        etcd.args(["--name", &member.to_string(), "--initial-cluster", &all]).current_dir(folder);
+        etcd.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        etcd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        members.0.push(etcd.stderr(Stdio::null()).spawn()?);
+    }
+    Ok(members)
+}

@@ -1,0 +1,32 @@
+//! Plots of measurements: SVG that reads on light and dark ground, in `target/plots`.
+
+use crate::failure::Failure;
+
+/// Writes one panel for each series, side by side. The values of a series are at equal steps up to `end`; all axes begin at 0.
+pub fn write(name: &str, end: &str, series: &[(&str, Vec<f64>)]) -> Result<(), Failure> {
+    let panel = |(place, (title, values)): (usize, &(&str, Vec<f64>))| {
+        let (left, most) = (place * 300 + 50, values.iter().copied().fold(1.0, f64::max));
+        let point = |(step, value): (usize, &f64)| {
+            format!("{},{:.0} ", 230 * step / values.len(), 180.0 - 150.0 * value / most)
+        };
+        let points: String = (1..).zip(values).map(point).collect();
+        format!(
+            r##"<g transform="translate({left})"><text y="16">{title}</text><path d="M0 30V180H230" fill="none" stroke="#888"/>
+<g text-anchor="end"><text x="-6" y="35">{most:.0}</text><text x="-6" y="184">0</text><text x="230" y="198">{end}</text></g>
+<polyline points="{points}" fill="none" stroke="#2a78d6" stroke-width="2"/></g>
+"##
+        )
+    };
+    let (width, panels) =
+        (series.len() * 300, series.iter().enumerate().map(panel).collect::<String>());
+    let svg = format!(
+        r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} 210" font-family="sans-serif" font-size="13" fill="#888">
+{panels}</svg>
+"##
+    );
+    let file = format!("target/plots/{name}.svg");
+    std::fs::create_dir_all("target/plots")?;
+    std::fs::write(&file, svg)?;
+    println!("plot: {file}");
+    Ok(())
+}
