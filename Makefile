@@ -16,7 +16,7 @@ FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'")
 # $(call timed,NAME,COMMAND) runs the command. Its seconds become a line of the file that STEPS names, if any.
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
-.PHONY: demo test test-all test-upgrade format check bench package book sim guest-toolchain language-toolchains monitoring-tools
+.PHONY: demo test test-all test-upgrade format check bench package image book sim guest-toolchain language-toolchains monitoring-tools
 
 ## demo: the main job on real input: three nodes, a function, 69,659 purchases, a killed leader
 demo: guest-toolchain
@@ -69,6 +69,15 @@ bench: guest-toolchain
 package:
 	$(CARGO) build --profile dist --bin aspen
 	host/aspen/package/debian.sh target/dist/aspen target
+
+# What builds images: podman, buildah or docker.
+ENGINE ?= podman
+
+## image: the container image `aspen`, with the program as for production
+image:
+	$(CARGO) build --profile dist --bin aspen
+	install -D target/dist/aspen target/image/aspen
+	$(ENGINE) build --tag aspen --file host/aspen/package/Containerfile target/image
 
 ## book: the documentation with a search, in target/book/html; needs mdBook (`cargo install mdbook --version 0.5.2`)
 book:

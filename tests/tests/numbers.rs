@@ -278,11 +278,15 @@ fn documents_on_data() -> Vec<Phrase> {
     ]
 }
 
-/// Phrases of the documents about the room on the disk.
+/// Phrases of the documents about the room on the disk, and what is kept there.
 fn on_disk() -> Vec<Phrase> {
     let store = |name| constant("host/store/src/limits.rs", name);
     let log = node("LOG_BYTES_MAX");
     vec![
+        ("A shard has up to {} quotas", vec![n(QUOTAS_MAX)]),
+        ("the last {} signatures", vec![n(SIGNATURES_MAX)]),
+        ("the last {} events of each kind", vec![n(AUDIT_EVENTS_MAX)]),
+        ("Above {} different ones", vec![n(node("AUDIT_WAITING_MAX"))]),
         ("logs of a node together take at most {} and half", vec![bytes(log)]),
         (
             "; {} and {} if that is more",
