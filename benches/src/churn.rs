@@ -21,6 +21,9 @@ const SHARDS: u16 = 8;
 /// Small writes a second beside the removal.
 const RATE: u64 = 1_000;
 
+/// The pause after the keys were written, and the time of the small writes alone: about that of the removal.
+const QUIET: Duration = Duration::from_secs(60);
+
 /// Writes and deletes, in equal parts after each of which the first node is looked at.
 const WRITES: u64 = 10_000_000;
 const PARTS: u64 = 50;
@@ -28,7 +31,7 @@ const CHURNED_KEYS: u64 = 10_000;
 const IN_FLIGHT: usize = 256;
 
 /// Measures the removal on three nodes.
-pub fn removal(time: Duration) -> Result<(), Failure> {
+pub fn removal() -> Result<(), Failure> {
     let folder = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(folder.path(), 3, SHARDS)?;
     let runtime = load::client_runtime()?;
@@ -36,9 +39,9 @@ pub fn removal(time: Duration) -> Result<(), Failure> {
     println!("\nremoval of {KEYS} keys of 100 bytes: {}", load::THREE_NODES);
     runtime.block_on(fill(&client, SHARDS))?;
     // Until the flushes and snapshots of the million are over.
-    std::thread::sleep(2 * time);
+    std::thread::sleep(QUIET);
     let small = PacedWrites::start(&runtime, &client, RATE);
-    std::thread::sleep(2 * time);
+    std::thread::sleep(QUIET);
     small.finish(&runtime)?.print("small writes before");
     let (begun, small) = (Instant::now(), PacedWrites::start(&runtime, &client, RATE));
     let removed = runtime.block_on(client.delete_range(KeyRange::prefix("key-"), |_| {}))?;

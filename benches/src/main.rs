@@ -202,7 +202,7 @@ fn measure_large(wanted: &dyn Fn(Part) -> bool, time: Duration) -> Result<(), Fa
         churn::measure()?;
     }
     if wanted(Part::Removal) {
-        churn::removal(time)?;
+        churn::removal()?;
     }
     if wanted(Part::Expiry) {
         expiry::measure()?;
