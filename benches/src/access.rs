@@ -10,7 +10,7 @@ use aspen_core::protocol::{Command, Request};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::load::{self, THREE_NODES};
+use crate::load::{self, Done, THREE_NODES, Work};
 
 /// Measures puts with 256 in flight, on one cluster: two clusters differ by more than a check costs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
@@ -23,25 +23,54 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         cluster.run(&["access", "add", "bench", "--role", "writer", "--budget", "100000000"])?;
     load::client_runtime()?.block_on(async {
         let (admin, writer) = (cluster.client().await?, Client::connect(&writer).await?);
-        let rate = async |client: &Client, time| {
-            Ok::<_, Failure>(load::run(client, load::put, 256, time).await?.rate)
-        };
-        rate(&admin, time).await?;
-        let by =
-            async |is_checked, time| rate(if is_checked { &writer } else { &admin }, time).await;
-        load::in_turns("with a role and a budget, against an administrator", time, by).await?;
-        let prefix = "key-*".parse()?;
-        let under = async |has_quota: bool, time| {
-            let limit = QuotaLimit { keys: Some(1 << 40), bytes: Some(1 << 50) };
-            admin.set_quota(&prefix, has_quota.then_some(limit)).await?;
-            while admin.quotas().await?.iter().any(|quota| !quota.is_counted) {}
-            rate(&admin, time).await
-        };
-        load::in_turns("under a quota, against without", time, under).await?;
+        load::run(&admin, load::put, 256, time).await?;
+        in_turns(
+            "with a role and a budget, against an administrator",
+            (&writer, load::put),
+            (&admin, load::put),
+            time,
+        )
+        .await?;
+        let limit = QuotaLimit { keys: Some(1 << 40), bytes: Some(1 << 50) };
+        admin.set_quota(&"lot-*".parse()?, Some(limit)).await?;
+        load::run(&admin, put_under_quota, 256, 2 * time).await?;
+        in_turns(
+            "under a quota, against other keys",
+            (&admin, put_under_quota),
+            (&admin, load::put),
+            time,
+        )
+        .await?;
         tokio_real::join!(admin.close(), writer.close());
         Ok::<_, Failure>(())
     })?;
     cluster.stop()
+}
+
+fn put_under_quota(client: Client, n: u64) -> Done {
+    let key = format!("lot-{:012}", load::spread(n) % 100_000);
+    Box::pin(async move { Ok(client.put(key, [b'v'; 100]).await.map(drop)?) })
+}
+
+/// Prints the median ratio of two rates, in ten times `time`. Turns are short, so a flush spoils few of them.
+async fn in_turns(
+    what: &str,
+    with: (&Client, Work),
+    without: (&Client, Work),
+    time: Duration,
+) -> Result<(), Failure> {
+    let rate = async |(client, work)| {
+        Ok::<_, Failure>(load::run(client, work, 256, time / 80).await?.rate)
+    };
+    let mut ratios = vec![];
+    for _ in 0..200 {
+        let (first, between) = (rate(with).await?, rate(without).await? + rate(without).await?);
+        ratios.push((first + rate(with).await?) / between);
+    }
+    ratios.sort_by(f64::total_cmp);
+    // The sign test: 1.96 * sqrt(200) / 2 = 14 ranks to either side.
+    println!("{what}: {:.3} (95%: {:.3} to {:.3})", ratios[100], ratios[85], ratios[114]);
+    Ok(())
 }
 
 /// Prints the time of the check of one put, for which the last of 16 permissions counts.

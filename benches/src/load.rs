@@ -113,28 +113,6 @@ pub async fn run_each(
     Ok(LoadFigures { rate, p50: at(50), p99: at(99), count })
 }
 
-/// Prints the ratio of a rate with something to the rate without, with its standard error. The order is with, without,
-/// without, with: a machine that slows down steadily changes both alike. All turns together take ten times `time`.
-pub async fn in_turns(
-    what: &str,
-    time: Duration,
-    rate: impl AsyncFn(bool, Duration) -> Result<f64, Failure>,
-) -> Result<(), Failure> {
-    const ROUNDS: u32 = 10;
-    let (turn, mut ratios, mut all) = (time / 4, vec![], 0.0);
-    for _ in 0..ROUNDS {
-        let first = rate(true, turn).await?;
-        let without = rate(false, turn).await? + rate(false, turn).await?;
-        ratios.push((first + rate(true, turn).await?) / without);
-        all += without / 2.0;
-    }
-    let rounds = f64::from(ROUNDS);
-    let mean = ratios.iter().sum::<f64>() / rounds;
-    let variance = ratios.iter().map(|ratio| (ratio - mean).powi(2)).sum::<f64>() / (rounds - 1.0);
-    println!("{what}: {mean:.3} +- {:.3} of {:.0}/s", (variance / rounds).sqrt(), all / rounds);
-    Ok(())
-}
-
 /// Prints a line.
 pub fn print(what: &str, clients: usize, how: &str, measured: &LoadFigures) {
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
