@@ -27,6 +27,7 @@ mod dial;
 
 mod accept;
 mod serve;
+mod silent_dials;
 
 use std::{
     net::{SocketAddr, UdpSocket},
@@ -98,15 +99,11 @@ impl IrohTransport {
         sockets.retain(|addr| addr.port() == bound.port());
         let local = PeerAddr { id: config.secret.public(), addr: bound.into() };
         let handler = Arc::<HandlerSlot>::default();
+        let links = Arc::<Links>::default();
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept::run(endpoint.clone(), handler.clone()));
+        tasks.spawn(accept::run(endpoint.clone(), handler.clone(), links.silent_dials.clone()));
         let running = Mutex::new(Some(LiveSocket { endpoint, tasks, runtime: Handle::current() }));
-        Ok(Arc::new(Self {
-            local,
-            sockets,
-            handler,
-            core: Arc::new(Core { links: Arc::default(), running }),
-        }))
+        Ok(Arc::new(Self { local, sockets, handler, core: Arc::new(Core { links, running }) }))
     }
 
     /// Lets peers in and answers them through `handler`; without effect once closed.

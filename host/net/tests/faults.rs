@@ -109,6 +109,28 @@ async fn a_peer_that_closes_and_comes_back_is_reached_at_once() {
     }
 }
 
+/// The new process connects while the connection of the killed one has not timed out.
+#[test]
+fn a_peer_that_is_killed_and_calls_from_a_new_address_is_reached() {
+    let (secret, runtime, doomed) =
+        (Secret::generate(), Runtime::new().unwrap(), Runtime::new().unwrap());
+    let stays = runtime.block_on(server(&Script::new(None)));
+    let start = async || {
+        let peer = bind(secret.clone(), LOCALHOST.parse().unwrap()).await.unwrap();
+        peer.serve(Script::new(None));
+        ask(&peer, stays.local(), Purpose::Raft, b"x").await.unwrap();
+        peer
+    };
+    let _killed = doomed.block_on(start());
+    drop(doomed);
+    runtime.block_on(async {
+        let moved = start().await;
+        let reached =
+            async { while ask(&stays, moved.local(), Purpose::Raft, b"x").await.is_err() {} };
+        tokio_real::time::timeout(PLENTY, reached).await.expect("the new address is dialled");
+    });
+}
+
 /// A runtime that vanishes with the server on it: no goodbye, as after `kill -9`.
 #[test]
 fn a_peer_that_is_killed_and_comes_back_is_reached() {

@@ -20,7 +20,7 @@ use tokio_real::{
 };
 use tracing::debug;
 
-use super::{close::CloseCode, handler_slot::HandlerSlot, serve};
+use super::{close::CloseCode, handler_slot::HandlerSlot, serve, silent_dials::SilentDials};
 use crate::frame::{
     Frame, FrameDecoder, FrameError, FrameKind, OutOfPlaceSnafu, PurposeSnafu, encode_frames,
 };
@@ -43,7 +43,7 @@ struct Places {
 struct Rejection(CloseCode, String);
 
 /// Accepts until the endpoint closes or the task is aborted; connections end with it.
-pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>) {
+pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>, silent_dials: SilentDials) {
     let places = Arc::new(Places::new());
     let mut connections = JoinSet::new();
     while let Some(incoming) = endpoint.accept().await {
@@ -57,7 +57,13 @@ pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>) {
         let place = places.handshakes.clone().try_acquire_owned();
         match (handler.get(), place) {
             (Some(handler), Ok(place)) => {
-                connections.spawn(connection(incoming, handler, places.clone(), place));
+                connections.spawn(connection(
+                    incoming,
+                    handler,
+                    places.clone(),
+                    place,
+                    silent_dials.clone(),
+                ));
             }
             // Not serving, or too busy to look: both are for the peer to try again.
             _ => incoming.refuse(),
@@ -72,6 +78,7 @@ async fn connection(
     handler: Arc<dyn Handler>,
     places: Arc<Places>,
     handshake: OwnedSemaphorePermit,
+    silent_dials: SilentDials,
 ) {
     let ip = match incoming.remote_addr() {
         IncomingAddr::Ip(socket) => Some(socket.ip().to_canonical()),
@@ -91,7 +98,7 @@ async fn connection(
     match (admission, streams) {
         (Ok(Ok((purpose, decoder, _place))), Some((send, recv))) => {
             let stream = serve::Stream { purpose, send, recv, decoder };
-            serve::run(connection, stream, from, handler).await;
+            serve::run(connection, stream, from, handler, silent_dials).await;
         }
         (admission, streams) => {
             let no_hello = || Rejection(CloseCode::Busy, "no hello".to_owned());

@@ -10,7 +10,11 @@ use iroh::{
     Endpoint, EndpointAddr, EndpointId,
     endpoint::{Connection, ConnectionError, RecvStream, SendStream, VarInt},
 };
-use tokio_real::{io::AsyncReadExt, net::lookup_host, time::timeout};
+use tokio_real::{
+    io::AsyncReadExt,
+    net::lookup_host,
+    time::{Instant, timeout},
+};
 
 use super::{
     close::{CloseCode, ConnectionEnd, cause_of},
@@ -20,16 +24,22 @@ use super::{
 use crate::address::Address;
 use crate::error::{Cause, NetError};
 use crate::frame::{Frame, FrameDecoder, FrameKind, encode_frames};
-use crate::limits::{DIAL_TIMEOUT, FRAME_BYTES_MAX, HELLO_BYTES_MAX, RECEIVE_WINDOW_BYTES};
+use crate::limits::{
+    DIAL_TIMEOUT, FRAME_BYTES_MAX, HELLO_BYTES_MAX, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES,
+};
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
 
 /// Runs the whole life of one link: dials, tells the callers that wait, moves bytes until the end.
 pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entry: LinkEntry) {
+    let begun = Instant::now();
     let opened = match timeout(DIAL_TIMEOUT, open(&endpoint, to, purpose)).await {
         Ok(opened) => opened,
         Err(_) => Err(unreachable(to, Arc::new(ConnectionEnd::Timeout))),
     };
+    if opened.is_err() && begun.elapsed() >= IDLE_TIMEOUT {
+        entry.note_silence(begun);
+    }
     // Links must not keep the socket: `close` waits for us, and then frees it.
     drop(endpoint);
     match opened {

@@ -10,9 +10,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use tokio_real::sync::watch;
+use tokio_real::{sync::watch, time::Instant};
 
-use super::{link::Link, lock::lock};
+use super::{link::Link, lock::lock, silent_dials::SilentDials};
 use crate::error::NetError;
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
@@ -26,6 +26,7 @@ pub(super) struct Links {
     entries: Mutex<BTreeMap<Key, watch::Receiver<Outcome>>>,
     /// Peers that have closed a link in good order, until somebody asks for them.
     left: Mutex<BTreeSet<PeerAddr>>,
+    pub silent_dials: SilentDials,
 }
 
 /// A link that is dialling or live, as seen by a request.
@@ -96,6 +97,11 @@ impl LinkEntry {
     /// Tells the outcome to all requests that wait.
     pub fn tell(&self, outcome: Result<Arc<Link>, NetError>) {
         self.outcome.send_replace(Some(outcome));
+    }
+
+    /// Notes that the dial, which began then, got no answer.
+    pub fn note_silence(&self, begun: Instant) {
+        self.links.silent_dials.note(self.key.0.id, begun);
     }
 
     /// Notes that the peer has closed the link in good order.

@@ -20,6 +20,7 @@ use tracing::debug;
 use super::{
     close::CloseCode,
     outbox::{Outbox, WriteEnd, share},
+    silent_dials::SilentDials,
 };
 use crate::error::Unanswered;
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
@@ -62,6 +63,7 @@ pub(super) async fn run(
     stream: Stream,
     from: Origin,
     handler: Arc<dyn Handler>,
+    silent_dials: SilentDials,
 ) {
     let connection = CloseOnDrop(connection);
     let Stream { purpose, mut send, mut recv, decoder } = stream;
@@ -88,6 +90,7 @@ pub(super) async fn run(
         },
         _ = connection.0.closed() => ServeEnd::Lost,
         () = &mut dismissed => ServeEnd::Dismissed,
+        () = silent_dials.next_of(from.id), if purpose != Purpose::Client => ServeEnd::Dismissed,
     };
     let (code, reason) = match end {
         ServeEnd::Malformed(error) => (CloseCode::Malformed, error.to_string()),
