@@ -326,7 +326,7 @@ impl Command {
             Command::Cluster(command) => cluster::run(client, command).await,
             Command::Access(options) => access::run(client, options).await,
             Command::Quota(options) => quota::run(client, options).await,
-            Command::Audit(options) => audit::run(client, options).await,
+            Command::Audit(options) => audit::run(client, options, timeout).await,
             Command::Dev(_)
             | Command::Sign(_)
             | Command::Node(_)

@@ -134,7 +134,8 @@ impl Client {
         self.inner.cluster
     }
 
-    pub(crate) fn router(&self) -> &ShardRouter {
+    /// Returns the rule by which keys are spread over the shards of this cluster.
+    pub fn router(&self) -> &ShardRouter {
         &self.inner.router
     }
 

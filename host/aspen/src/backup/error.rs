@@ -27,6 +27,9 @@ pub enum BackupError {
     /// The folder has the beginning of a backup of another cluster.
     #[snafu(display("{} is a backup of another cluster that was not finished: give a new folder", path.display()))]
     OtherCluster { path: PathBuf },
+    /// A file was given, such as the stream of a backup.
+    #[snafu(display("{} is no folder: unpack the archive first, `tar xf ARCHIVE -C FOLDER`", path.display()))]
+    Archive { path: PathBuf },
     /// The folder has no manifest.
     #[snafu(display("{} is no complete backup: manifest.json is missing; `aspen backup` goes on with one that it began", path.display()))]
     Incomplete { path: PathBuf },

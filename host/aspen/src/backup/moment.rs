@@ -37,6 +37,7 @@ pub struct Moment {
 pub fn bases(files: &Files) -> Result<Vec<(Files, Manifest)>, BackupError> {
     // The reason why there is none, if there is not even a folder.
     let path = files.folder();
+    ensure!(!path.is_file(), ArchiveSnafu { path });
     path.read_dir().context(IoSnafu { what: "read", path })?;
     if let Some(manifest) = Manifest::find(files)? {
         return Ok(vec![(files.clone(), manifest)]);

@@ -35,7 +35,7 @@ pub struct Audit {
     /// Only events from this moment on: 10m (so long ago) or 2030-01-31T08:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub since: Option<u64>,
-    /// Go on with new events, until Ctrl-C.
+    /// Go on with new events, also over outages, until Ctrl-C or --timeout.
     #[arg(long)]
     pub follow: bool,
     /// Print a line of JSON for each event.
@@ -49,7 +49,16 @@ fn kind(text: &str) -> Result<AuditKind, &'static str> {
 }
 
 /// Runs `aspen audit`.
-pub async fn run(client: &Client, options: &Audit) -> Result<(), Failure> {
+pub async fn run(client: &Client, options: &Audit, limit: Option<Duration>) -> Result<(), Failure> {
+    match limit.filter(|_| options.follow) {
+        Some(limit) => {
+            tokio_real::time::timeout(limit, print(client, options)).await.unwrap_or(Ok(()))
+        }
+        None => print(client, options).await,
+    }
+}
+
+async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
     if client.access().await?.0 == 0 {
         eprintln!("aspen: the audit log begins with the access list: see `aspen access --help`");
     }
@@ -58,8 +67,12 @@ pub async fn run(client: &Client, options: &Audit) -> Result<(), Failure> {
     loop {
         let mut events = vec![];
         for (kind, last) in &mut last {
-            let read = read_on(client, *kind, last).await?.into_iter();
-            events.extend(read.map(|(number, event)| (*kind, number, event)));
+            match read_on(client, *kind, last, &mut events).await {
+                Err(Failure::NotReached { message }) if options.follow => {
+                    eprintln!("aspen: {message}; trying again")
+                }
+                read => read?,
+            }
         }
         events.retain(|(_, _, event)| Some(event.time.get()) >= options.since);
         events.sort_by_key(|(_, _, event)| event.time);
@@ -71,21 +84,21 @@ pub async fn run(client: &Client, options: &Audit) -> Result<(), Failure> {
     }
 }
 
-/// Returns all events after the number `last`, and moves `last` to the end.
+/// Adds all events after the number `last`, and moves `last` to the end.
 async fn read_on(
     client: &Client,
     kind: AuditKind,
     last: &mut u64,
-) -> Result<Vec<(u64, AuditEvent)>, Failure> {
-    let mut events = vec![];
+    events: &mut Vec<(AuditKind, u64, AuditEvent)>,
+) -> Result<(), Failure> {
     loop {
         let page = client.audit(kind, *last).await?;
-        let Some(((first, _), (end, _))) = page.first().zip(page.last()) else { return Ok(events) };
+        let Some(((first, _), (end, _))) = page.first().zip(page.last()) else { return Ok(()) };
         if let gone @ 1.. = first.saturating_sub(*last + 1) {
             eprintln!("aspen: {gone} events of kind {} are not kept any more", kind.as_str());
         }
         *last = *end;
-        events.extend(page);
+        events.extend(page.into_iter().map(|(number, event)| (kind, number, event)));
     }
 }
 

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_client::{Client, Profiles, Timestamp};
-use aspen_core::access::AccessList;
+use aspen_core::access::{AccessList, Permission, Principal};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::protocol::NodeMetrics;
 use serde_json::json;
@@ -146,8 +146,16 @@ fn principals(epoch: u64, list: &AccessList, now: Timestamp) -> Vec<String> {
         return vec!["every ticket may do everything: see `aspen access --help`".into()];
     }
     let ends_soon = |until: Timestamp| until > now && until.get() - now.get() < ENDS_SOON_MS;
+    // Its end does not touch the node that has joined.
+    let is_invitation = |held: &Principal| {
+        held.roles
+            .iter()
+            .filter_map(|role| list.roles.get(role))
+            .flatten()
+            .all(|it| matches!(it, Permission::Join(_)))
+    };
     let ending = list.principals.iter().filter_map(|(name, held)| {
-        let until = held.until.filter(|until| ends_soon(*until))?;
+        let until = held.until.filter(|until| ends_soon(*until) && !is_invitation(held))?;
         let remedy = format!("`aspen access change {name} --expires 30d`");
         Some(format!("{name} may do nothing from {} on: {remedy}", time(until)))
     });
@@ -166,11 +174,14 @@ mod tests {
         let now = Timestamp::new(1_000_000);
         let admin = Caller::new([1; 32]);
         let mut list = AccessList::founded([admin]);
-        for (number, name, days) in [(2, "soon", 6), (3, "later", 8)] {
+        list.roles.insert(Name::new("join").unwrap(), vec!["join".parse().unwrap()]);
+        for (number, name, role, days) in
+            [(2, "soon", "admin", 6), (3, "later", "admin", 8), (4, "n4", "join", 1)]
+        {
             let change = AccessChange::SetPrincipal {
                 principal: Name::new(name).unwrap(),
                 key: Some(Caller::new([number; 32])),
-                roles: vec![Name::new("admin").unwrap()],
+                roles: vec![Name::new(role).unwrap()],
                 lasts_ms: Some(Some(days * DAY_MS)),
                 budget: None,
             };

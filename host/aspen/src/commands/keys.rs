@@ -271,6 +271,11 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
 pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
     let (prefix, at, csv) = (options.prefix.clone(), options.at, options.csv);
     let (limit, reverse, keys_only, stale, token) = Default::default();
+    if prefix.start.ends_with(b"*") {
+        eprintln!(
+            "aspen: warning: a * stands for itself here: give the beginning of the keys alone"
+        );
+    }
     let (consistent, json) = (at.is_none(), !csv);
     scan(
         client,
@@ -297,7 +302,7 @@ fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure>
 
 fn table_row(key: &Key, record: &Record) -> Result<Vec<u8>, Failure> {
     let text = |bytes: &[u8]| {
-        let message = format!("{key} is no text, or its value is none: use --json");
+        let message = format!("the key {key} or its value is no text: use --json");
         String::from_utf8(bytes.to_vec()).map_err(|_| Failure::Refused { message })
     };
     let Record { value, version, create_revision, mod_revision, lease } = record;

@@ -75,6 +75,14 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
     }
     let before = before.map(|quota| quota.limit).unwrap_or_default();
     let (keys, bytes) = (keys.map_or(before.keys, |it| it.0), size.map_or(before.bytes, |it| it.0));
+    let (shards, home) =
+        (client.router().shards(), client.router().range_shard(&prefix.prefix_range()));
+    if home.is_none() && keys.is_some_and(|keys| (1..shards.into()).contains(&keys)) {
+        let message = format!(
+            "{prefix} lies on {shards} shards, and some would get no key: allow more, or use a {{tag}}"
+        );
+        return Err(Failure::Usage { message });
+    }
     client.set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
     let bar = ProgressBar::new_spinner();
     loop {

@@ -93,6 +93,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
     node.does("quota log/* --remove");
     node.does("put log/1 123456");
     node.fails("quota log/* --remove", 4, "not found: quota log/*");
+    node.fails("quota log/* --keys 2", 2, "some would get no key");
     node.fails("quota log/ --keys 1", 2, "write 'log/*'");
 }
 
@@ -212,6 +213,7 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
         assert!(event["what"].as_str().unwrap().starts_with(wanted), "{event}");
     }
     assert_eq!((&changes[5]["by"], &changes[5]["from"]), (&json!("founder"), &json!("127.0.0.1")));
+    assert_eq!(node.run(&["audit", "--follow", "--timeout", "5s"]).0, 0);
     let deploys = events("deploy");
     assert!(deploys.len() == 1 && deploys[0].to_string().contains("name who points to sha256:"));
     // Changes that differ only behind the cut of their text.
