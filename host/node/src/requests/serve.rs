@@ -184,6 +184,7 @@ async fn answer(
     if let Some(shard) = kept_waiting_by_functions(&request) {
         node.admission().note_other(shard);
     }
+    let invited = || administration::invited(from, grant);
     // A large future that is rarely needed is boxed: it would be in that of every request.
     match request {
         Request::Cluster | Request::Status | Request::Disk => about_node(node, &request),
@@ -206,9 +207,7 @@ async fn answer(
         Request::SwitchProfile { shard, profile } => {
             functions::switch_profile(node, shard, profile).await
         }
-        Request::Place(change) => {
-            Box::pin(placement::change(node, change, administration::invited(from, grant))).await
-        }
+        Request::Place(change) => Box::pin(placement::change(node, change, invited())).await,
         Request::Across { shard, request, transact } => {
             Box::pin(across::transact(node, from, shard, request, &transact)).await
         }
