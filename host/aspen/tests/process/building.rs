@@ -83,10 +83,10 @@ aspen_guest::export!(Numbers);
 "#;
 
 /// The other crates of the functions, with the features that they need.
-const CRATES: &str = r#"rand = "0.10"
-getrandom = { version = "0.2", features = ["custom"] }
-uuid = { version = "1", features = ["v4", "rng-getrandom"] }
-chrono = { version = "0.4", default-features = false }
+const CRATES: &str = r#"rand = "=0.10.5"
+getrandom = { version = "=0.2.17", features = ["custom"] }
+uuid = { version = "=1.29.3", features = ["v4", "rng-getrandom"] }
+chrono = { version = "=0.4.46", default-features = false }
 
 [workspace]"#;
 
