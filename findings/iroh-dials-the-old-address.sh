@@ -2,7 +2,7 @@
 # iroh 1.4.1: a peer that has moved is dialled at its old address, although the dial names the new one.
 #
 # Seen with Rust 1.95.0, without relays. A peer connects from a first socket, then with the same key from a second one, as
-# after a quick restart. The first connection ends. Now each dial of the second socket ends with a timeout error, while the
+# after a quick restart. The first connection ends. Now a dial of the second socket ends with a timeout error, while the
 # connection from that very socket works. When that connection has ended too, the same dial succeeds. iroh sends dials to the
 # path that it selected for the key, and does not select anew when the connection with that path ends. Expected: a dial
 # reaches the address that it names. Remedy: after such an error, close the peer's connections.

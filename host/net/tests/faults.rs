@@ -109,9 +109,14 @@ async fn a_peer_that_closes_and_comes_back_is_reached_at_once() {
     }
 }
 
-/// The new process connects while the connection of the killed one has not timed out.
+/// Many at once: in about two cases of three iroh finds the new address without our help.
 #[test]
 fn a_peer_that_is_killed_and_calls_from_a_new_address_is_reached() {
+    std::thread::scope(|scope| (0..16).for_each(|_| drop(scope.spawn(move_and_reach))));
+}
+
+/// The new process connects while the connection of the killed one has not timed out.
+fn move_and_reach() {
     let (secret, runtime, doomed) =
         (Secret::generate(), Runtime::new().unwrap(), Runtime::new().unwrap());
     let stays = runtime.block_on(server(&Script::new(None)));

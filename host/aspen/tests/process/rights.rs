@@ -82,6 +82,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
     node.does("delete account/{t}0000");
     node.does(open);
     node.does("quota log/* --size 30");
+    let node = node.crash();
     node.fails("put log/1 123456", 1, "log/* may hold 30 bytes, 10 of them on this shard");
     assert_eq!(node.run(&["verify"]).0, 0);
 
@@ -135,6 +136,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     );
     sign(&who, "shop", &good);
     node.does(&format!("{alias} --signature {who}.sig"));
+    let node = node.crash();
     node.does("rollback shop");
     node.does("access remove ci");
     node.fails("rollback shop", 1, "no principal has the permission sign:shop");
@@ -189,6 +191,7 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     ));
     node.does("retention --time 2s");
     node.does("put a secret");
+    let node = node.crash();
     node.fails("access remove-role reader", 1, "is held by ada");
     (0..3).for_each(|_| assert_eq!(with(ada, "put a 1").0, 1));
     assert!(with(ada, "audit").2.contains("permission admin"));

@@ -28,6 +28,12 @@ impl Node {
         Node { dir, _server: server, _folder: folder }
     }
 
+    /// Kills the node as `kill -9` does, and starts it again.
+    pub fn crash(self) -> Node {
+        self._server.kill();
+        Node { _server: Server::start(&["node", "--data", path(&self.dir)]), ..self }
+    }
+
     /// Exit code, output, errors.
     pub fn run(&self, args: &[&str]) -> (i32, String, String) {
         run(&self.dir, args)

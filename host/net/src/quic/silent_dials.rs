@@ -2,8 +2,8 @@
 //!
 //! iroh 1.4.1 sends every dial of a peer to the path that it selected for that peer, whatever address is dialled. It selects
 //! when a connection opens, not when one ends. So a peer that is killed and connects from a new address within the idle time
-//! is dialled at its old address for as long as the new connection lasts (`findings/iroh-dials-the-old-address.sh`). The
-//! remedy: that connection ends, the peer connects again, and iroh selects anew.
+//! is dialled at its old address: for some seconds, or for a minute and more (`findings/iroh-dials-the-old-address.sh`). The
+//! remedy: the new connection ends, the peer connects again, and iroh selects anew.
 
 use tokio_real::sync::broadcast;
 use tokio_real::time::Instant;
