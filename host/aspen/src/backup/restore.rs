@@ -1,7 +1,7 @@
 //! Making a new cluster of a backup.
 //!
 //! ```text
-//! backup | records and leases -> the first node's log, many parts at a time | components | schedules, last part
+//! backup | records and leases -> the first node's log, many parts at a time | read back | settings, components | schedules, last part
 //! ```
 //!
 //! Promises a cluster with a key and an id of its own, so that it never talks to the one that was saved, and a node that

@@ -281,7 +281,7 @@ pub async fn from_node(options: &FromNode) -> Result<(), Failure> {
     let copy = copy.or_else(|_| tempfile::tempdir()).map_err(|error| refused_at(data, &error))?;
     let made = tokio_real::select! {
         made = save_node(options, folder, copy.path()) => made,
-        _ = tokio_real::signal::ctrl_c() => Err(interrupted()),
+        () = stop_signal() => Err(interrupted()),
     };
     if let Some(folder) = folder.filter(|_| made.is_err()) {
         // It was empty. A part that stays is refused the next time.

@@ -1,4 +1,4 @@
-//! The commands about keys: put, get, delete, scan.
+//! The commands about keys: put, get, delete, scan, export.
 
 use std::io::{IsTerminal, Read};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The access list: which clients may do what.
+//! The access list: which clients may do what. Also signatures and the audit log.
 //!
 //! Promises that a change which was answered is in force on every node that serves clients. Leaves out the rules
 //! (`aspen_core::access`).

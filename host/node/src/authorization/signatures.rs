@@ -42,7 +42,10 @@ pub async fn add_signature(
 /// Fails if a command gives a name a component without the signature that the name demands.
 pub async fn check_signature(node: &NodeContext, command: &Command) -> Result<(), ErrorReply> {
     let (name, component) = match command {
-        Command::Upload(Upload { name, bytes }) => (name, ComponentHash::of(bytes)),
+        // The guard spares other names the hash.
+        Command::Upload(Upload { name, bytes }) if demands_signature(node, name) => {
+            (name, ComponentHash::of(bytes))
+        }
         Command::FinishUpload { name, component }
         | Command::Point { name, component }
         | Command::Canary { name, canary: Some((component, _)) } => (name, *component),

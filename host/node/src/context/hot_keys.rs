@@ -9,7 +9,7 @@ use aspen_core::key::Key;
 
 use crate::limits::HOT_KEYS_MAX;
 
-/// Conflicts of other keys after which a key that has none any more is surely gone, divided by the places.
+/// The highest weight: a key without new conflicts is gone when so many other keys have found no place.
 const WEIGHT_MAX: u32 = 100;
 
 /// Keys, each with its weight and with its conflicts since the key got its place.
