@@ -36,11 +36,15 @@ def base(folder, manifest):
     found = {}
     for shard in manifest["content"].values():
         leases = {lease for lease, _, _, _ in LEASE.iter_unpack(content(folder, shard["leases"]))}
+        records_hash = 0
         for part in shard["records"]:
             data, at = content(folder, part), 0
             while at < len(data):
+                begin = at
                 key, found[key], at = record(data, at)
+                records_hash ^= int(hashlib.sha256(data[begin:at]).hexdigest(), 16)
                 assert found[key][4] == 0 or found[key][4] in leases, key
+        assert shard.get("hash") in (None, f"{records_hash:064x}")
     return found
 
 

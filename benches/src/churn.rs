@@ -46,7 +46,9 @@ pub fn removal() -> Result<(), Failure> {
     let (begun, small) = (Instant::now(), PacedWrites::start(&runtime, &client, RATE));
     let removed = runtime.block_on(client.delete_range(KeyRange::prefix("key-"), |_| {}))?;
     let took = begun.elapsed().as_secs_f64();
-    small.finish(&runtime)?.print("small writes beside the removal");
+    let beside = small.finish(&runtime)?;
+    println!("longest write of each second, ms: {:?}", beside.longest_by_second());
+    beside.print("small writes beside the removal");
     println!("{removed} keys removed in {took:.1} s");
     runtime.block_on(client.close());
     cluster.stop()

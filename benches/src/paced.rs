@@ -50,18 +50,28 @@ impl PacedWrites {
 
 /// The latencies and failures of the writes of some seconds.
 pub struct WriteDelays {
-    latencies: Vec<Duration>,
+    /// Each with the second in which the write was due.
+    latencies: Vec<(Duration, u64)>,
     failed: u64,
     seconds: f64,
 }
 
 impl WriteDelays {
+    /// Returns the longest latency of each second, in milliseconds.
+    pub fn longest_by_second(&self) -> Vec<u128> {
+        let mut longest = vec![0; self.seconds as usize + 1];
+        for (latency, second) in &self.latencies {
+            longest[*second as usize] = latency.as_millis().max(longest[*second as usize]);
+        }
+        longest
+    }
+
     /// Prints a line, and returns the p99 in milliseconds.
     pub fn print(mut self, what: &str) -> f64 {
         self.latencies.sort();
         let at = |part: usize| {
             let at = (self.latencies.len() * part / 1000).min(self.latencies.len() - 1);
-            self.latencies[at].as_secs_f64() * 1e3
+            self.latencies[at].0.as_secs_f64() * 1e3
         };
         println!(
             "{what:<34} {:>6.0} writes/s  p50 {:>7.2} ms  p99 {:>7.2} ms  longest {:>7.2} ms  {} failed",
@@ -88,7 +98,7 @@ async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<Writ
                 let due = begun + Duration::from_micros(n * 1_000_000 / rate);
                 tokio::time::sleep_until(due.into()).await;
                 match client.put(hot_key(load::spread(n)), HOT_VALUE).await {
-                    Ok(_) => latencies.push(due.elapsed()),
+                    Ok(_) => latencies.push((due.elapsed(), n / rate)),
                     Err(_) => failed += 1,
                 }
             }

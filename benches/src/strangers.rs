@@ -20,12 +20,12 @@ use crate::load::{self, THREE_NODES};
 use crate::paced::PacedWrites;
 
 /// Turns with strangers and without; each has so many connections in so much time.
-const TURNS: u32 = 5;
+const TURNS: u32 = 9;
 const CONNECTIONS: u32 = 2_000;
 const TURN: Duration = Duration::from_secs(10);
 
-/// Writes a second of the client that has rights. So few fill no memtable: a flush would decide the p99 of its turn.
-const RATE: u64 = 250;
+/// Writes a second of the client that has rights. A flush decides the p99 of its turn, on either side: see the median.
+const RATE: u64 = 1_000;
 
 /// Measures on three nodes; all strangers go to the leader.
 pub fn measure() -> Result<(), Failure> {

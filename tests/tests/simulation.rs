@@ -226,6 +226,19 @@ fn simulation_client_without_permissions_is_served_by_no_node() {
     Simulator::build().must_pass(&["--scenario", "removal"], SCENARIO_SEEDS);
 }
 
+/// Seeds 1 and 7 of the second sweep: `backup check` called a good backup damaged. A transaction across shards had finished
+/// after a later commit, above the revision that the manifest stated.
+#[test]
+fn simulation_backups_through_moves_partitions_and_power_failures_are_restored() {
+    let args = "--workload restores --nodes 5 --shards 3 --fault move --fault partition --fault powerfailure";
+    let simulator = Simulator::build();
+    simulator.must_pass(&[args], SCENARIO_SEEDS);
+    simulator.must_pass(
+        &["--workload restores --workload across --workload counters --shards 4"],
+        SCENARIO_SEEDS,
+    );
+}
+
 #[test]
 fn simulation_finds_every_planted_defect() {
     let simulator = Simulator::build();
@@ -265,6 +278,9 @@ fn conditions(defect: Defect) -> &'static str {
         Defect::OwnTimes => "--workload branches",
         Defect::OldPermissions => "--scenario removal",
         Defect::UnreservedQuota => "--workload quotas --shards 3",
+        Defect::ManifestFirst | Defect::ForgetStart | Defect::IgnoreHole | Defect::EndLeases => {
+            "--workload restores"
+        }
         _ => "",
     }
 }

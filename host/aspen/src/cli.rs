@@ -10,7 +10,7 @@ use clap_complete::Shell;
 
 use crate::commands::access::Access;
 use crate::commands::audit::Audit;
-use crate::commands::backup::{Backup, BackupCommand, Restore};
+use crate::commands::backup::{Backup, BackupCommand};
 use crate::commands::build::{Build, New};
 use crate::commands::calls::{Call, Query};
 use crate::commands::changes::{Retain, Versions, Watch};
@@ -32,6 +32,7 @@ use crate::commands::node::Node;
 use crate::commands::quota::Quota;
 use crate::commands::rehearse::DryRun;
 use crate::commands::replay::Replay;
+use crate::commands::restore::{Restore, Unpause};
 use crate::commands::route::Route;
 use crate::commands::schedules::{Schedule, Schedules, Unschedule};
 use crate::commands::sign::Sign;
@@ -43,7 +44,7 @@ use crate::commands::verify::Verify;
 use crate::commands::{
     access, audit, backup, build, calls, changes, checkup, client_gen, cluster, compile_check,
     components, dev, doctor, import, keys, leases, logs, metrics, node, quota, rehearse, replay,
-    route, schedules, sign, status, top, txn, verify,
+    restore, route, schedules, sign, status, top, txn, verify,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -124,6 +125,8 @@ pub enum Command {
     Backup(Backup),
     /// Make a new cluster of a backup.
     Restore(Restore),
+    /// Let the schedules and consumers of a restored cluster go on.
+    Unpause(Unpause),
     /// Print keys, values and versions as of one moment: JSON lines or CSV.
     Export(Export),
     /// Write keys and values from JSON lines or CSV, as `export` prints them.
@@ -263,7 +266,10 @@ impl Cli {
             Command::Backup(Backup { command: Some(BackupCommand::FromNode(options)), .. }) => {
                 backup::from_node(options).await
             }
-            Command::Restore(options) => backup::restore(options).await,
+            Command::Restore(options) => restore::run(options).await,
+            Command::Import(options @ Import { data: Some(data), .. }) => {
+                import::found(data, options).await
+            }
             Command::Access(options) if let Some(done) = options.run_alone() => done,
             command => {
                 let client = connect(&self.connect, self.timeout).await?;
@@ -297,6 +303,7 @@ impl Command {
             Command::Versions(options) => changes::versions(client, options).await,
             Command::Retention(options) => changes::retention(client, options).await,
             Command::Backup(options) => backup::run(client, options).await,
+            Command::Unpause(options) => restore::unpause(client, options).await,
             Command::Export(options) => keys::export(client, options).await,
             Command::Import(options) => import::run(client, options).await,
             Command::Lease(command) => leases::run(client, command).await,

@@ -40,6 +40,7 @@ pub mod metrics;
 pub mod node;
 pub mod rehearse;
 pub mod replay;
+pub mod restore;
 pub mod route;
 pub mod schedules;
 pub mod status;

@@ -10,7 +10,7 @@ use aspen_client::{Client, Options, RequestError};
 use aspen_core::ids::NodeId;
 use aspen_core::protocol::ClusterInfo;
 use aspen_net::{PeerAddr, Ticket};
-use aspen_node::{Folder, Timing, secret_file};
+use aspen_node::{Folder, Identity, ShardedRaftNode, Timing, secret_file};
 use snafu::{ResultExt, ensure};
 
 use crate::member::{keep_ticket, removed, was_removed};
@@ -41,12 +41,29 @@ pub async fn init(
     Ok(server)
 }
 
-/// Founds a cluster with this one node, which serves nobody. The node starts again only when its folder says that it is
-/// restored.
-pub async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, ServerError> {
+/// Founds a cluster with this one node, lets `fill` bring its data, and stops the node. The node serves nobody meanwhile, and
+/// starts later only if `fill` has succeeded. A folder whose filling was interrupted begins anew.
+pub async fn init_filled<T, E>(
+    dir: &Path,
+    shards: u16,
+    factor: u8,
+    fill: impl AsyncFnOnce(&ShardedRaftNode) -> Result<T, E>,
+) -> Result<Result<T, E>, ServerError> {
+    let server = init_restoring(dir, shards, factor).await?;
+    let filled = fill(server.node()).await;
+    server.stop().await;
+    if filled.is_ok() {
+        let folder = Folder::open_existing(dir)?;
+        folder.save(&Identity { is_restoring: false, ..folder.identity()? })?;
+    }
+    Ok(filled)
+}
+
+async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, ServerError> {
     check_shards(shards)?;
     check_factor(factor)?;
     let folder = Folder::open(dir)?;
+    folder.clear_half_restored()?;
     folder.must_be_free()?;
     let bound = BoundServer::bind(folder, Reach::default()).await?.to_be_restored();
     let is_founded = become_founder(&bound, shards, factor);

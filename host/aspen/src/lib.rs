@@ -16,10 +16,14 @@
 //! - `commands`: the arguments and the handler of each subcommand
 //! - `cli`: the command line
 
+// Backups run in the simulator too, whose runtime has the interface of tokio.
+#[cfg(madsim)]
+extern crate madsim_tokio as tokio;
 #[cfg(not(madsim))]
+extern crate tokio_real as tokio;
+
 pub mod failure;
 
-#[cfg(not(madsim))]
 pub mod print;
 
 #[cfg(not(madsim))]
@@ -32,7 +36,6 @@ pub mod txn_text;
 #[cfg(not(madsim))]
 pub mod language;
 
-// All that the simulation needs of this crate.
 pub mod build;
 #[cfg(not(madsim))]
 pub mod scaffold;
@@ -54,7 +57,6 @@ pub mod join;
 #[cfg(not(madsim))]
 pub mod metrics;
 
-#[cfg(not(madsim))]
 pub mod backup;
 
 #[cfg(not(madsim))]

@@ -247,6 +247,8 @@ fn process_functions_start_in_typescript_and_python() {
             let (_, told, refused) = call(&["tour", "--key", &tag, lang, &step.to_string()]);
             assert!(told == result || refused.contains(&result), "{lang} {step}: {told} {refused}");
         }
+        assert_eq!(aspen(&["access", "role", "reader", "read"]).0, Some(0));
+        assert_eq!(call(&["tour", "--key", &tag, lang, "0"]).1, "founder admin");
         assert_eq!(aspen(&["put", lang, "x"]).0, Some(0));
         let (_, _, fault) = call(&["add", "--key", lang, lang, "5"]);
         assert!(fault.contains("no number of 8 bytes"), "the text of the exception: {fault}");

@@ -12,6 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::access::is_audit_range;
 use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
 use aspen_core::placement::ShardRouter;
@@ -142,6 +143,7 @@ impl Client {
     /// Returns the shards on which keys of a range may live.
     pub(crate) fn shards_of(&self, range: &KeyRange) -> Vec<ShardId> {
         match self.router().range_shard(range) {
+            _ if is_audit_range(range) => vec![ShardId::SYSTEM],
             Some(shard) => vec![shard],
             None => self.router().all().collect(),
         }

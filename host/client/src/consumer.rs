@@ -24,6 +24,8 @@
 //! # }
 //! ```
 
+mod paused;
+
 use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
@@ -43,6 +45,8 @@ use crate::leases::Lease;
 use crate::transaction::{ClientTransaction, TransactionOutcome};
 use crate::watch::{Watch, WatchFrom, WatchOptions};
 use crate::writes::Commit;
+
+pub use paused::PausedConsumer;
 
 /// The beginning of the keys of all consumers.
 const TAG: &str = "{consumer/";
@@ -218,7 +222,11 @@ impl Consumer {
         while self.client.get(&self.owner).await?.is_none() {
             let seen = self.client.get(&self.cursor).await?;
             let from = match &seen {
-                Some(cursor) => WatchFrom::Token(place_of(cursor.value.as_bytes())?),
+                Some(cursor) => {
+                    let place = place_of(cursor.value.as_bytes())?;
+                    ensure!(place.cluster() == self.client.cluster_id(), PausedSnafu);
+                    WatchFrom::Token(place)
+                }
                 None => self.options.from.clone(),
             };
             let watch = watch(&self.client, &self.range, &self.options, from).await?;
@@ -274,9 +282,10 @@ fn last_version(commit: &Commit) -> Result<Version, RequestError> {
 
 /// Leaves out the keys of consumers: two that were told each other's cursors would never rest.
 fn without_consumers(mut set: ChangeSet) -> Option<ChangeSet> {
-    let is_own = |key: &[u8]| {
-        key.starts_with(TAG.as_bytes()) && (key.ends_with(b"}cursor") || key.ends_with(b"}owner"))
-    };
-    set.changes.retain(|change| !is_own(change.key.as_bytes()));
+    set.changes.retain(|change| !is_of_consumer(change.key.as_bytes()));
     (!set.changes.is_empty()).then_some(set)
+}
+
+fn is_of_consumer(key: &[u8]) -> bool {
+    key.starts_with(TAG.as_bytes()) && (key.ends_with(b"}cursor") || key.ends_with(b"}owner"))
 }

@@ -327,6 +327,11 @@ pub enum ConsumerError {
     /// were not committed are told again, to the worker whose turn it is.
     #[snafu(display("another worker has taken over: what was not committed is told again"))]
     TakenOver,
+    /// The cluster was restored, and the cursor is a place in the changes of the old cluster.
+    #[snafu(display(
+        "the consumer is paused since the cluster was restored: `aspen unpause` lets it go on"
+    ))]
+    Paused,
     /// The consumer has been used with another range.
     #[snafu(display(
         "the cursor {cursor} is of another range: use another name, or delete it to begin anew"

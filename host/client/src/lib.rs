@@ -69,7 +69,7 @@ mod store;
 pub mod typed;
 
 pub use aspen_core::access::{
-    AccessChange, AccessList, AuditEvent, AuditKind, Permission, Principal, Signature,
+    AUDIT_PREFIX, AccessChange, AccessList, AuditEvent, AuditKind, Permission, Principal, Signature,
 };
 pub use aspen_core::change::{Cause, Change, ChangeSet, Image};
 pub use aspen_core::digest::Digest;
@@ -100,7 +100,7 @@ pub use client::{Client, Options};
 pub use cluster::{
     Profiles, QuotaUsage, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,
 };
-pub use consumer::{Consumer, ConsumerOptions};
+pub use consumer::{Consumer, ConsumerOptions, PausedConsumer};
 pub use error::{
     CallError, ConnectError, ConsumerError, Invalid, RequestError, TransactionError, WriteError,
     text_of,

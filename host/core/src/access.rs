@@ -14,7 +14,7 @@ mod list;
 mod permission;
 mod signature;
 
-pub use audit::{AuditEvent, AuditKind};
+pub use audit::{AUDIT_PREFIX, AuditEvent, AuditKind, is_audit_range};
 pub use grant::Grant;
 pub use list::{ACCESS_KEY, AccessChange, AccessError, AccessEvent, AccessList, Principal};
 pub use permission::{Permission, PermissionError};

@@ -158,6 +158,7 @@ fn run<S: State>(
         }
         Command::Schedule(new) => Ok(schedules::schedule(state, context, new)?.into()),
         Command::Unschedule { name } => Ok(schedules::unschedule(state, name).into()),
+        Command::Unpause => Ok(schedules::unpause(state).into()),
         Command::SwitchProfile(profile) => Ok(switch_profile(state, functions, *profile)?.into()),
         Command::UploadPart(part) => Ok(uploads::part(state, context, part)?.into()),
         Command::Retain(retention) => Ok(retain(state, context, *retention).into()),

@@ -31,10 +31,16 @@ fn of_request(request: &Request) -> Option<String> {
     Some(match request {
         Request::Write { command, .. } => of_command(command)?,
         Request::ChangeAccess(change) => change.to_string(),
-        Request::Place(PlacementChange::AddNode { address }) => format!("node {address} joins"),
+        Request::Place(PlacementChange::AddNode { address }) | Request::Join { address, .. } => {
+            format!("node {address} joins")
+        }
         Request::Place(PlacementChange::RemoveNode { node }) => format!("node {node} removed"),
         Request::Place(PlacementChange::Move { shard, to, .. }) => format!("{shard} moves to {to}"),
         Request::Place(PlacementChange::Rebalance) => "replicas rebalanced".into(),
+        Request::SetBudget { prefix, units: Some(units) } => {
+            format!("budget {prefix}: {units} units a second")
+        }
+        Request::SetBudget { prefix, units: None } => format!("budget {prefix} removed"),
         Request::SwitchProfile { profile, .. } => format!("functions run with {profile}"),
         Request::AddSignature { name, signature } => {
             format!("name {name}: sha256:{} signed by {}", signature.component, signature.publisher)
@@ -64,6 +70,7 @@ fn of_command(command: &Command) -> Option<String> {
             )
         }
         Command::Unschedule { name } => format!("schedule {name} removed"),
+        Command::Unpause => "schedules unpaused".into(),
         Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),
         Command::SetQuota { prefix, limit: Some(QuotaLimit { keys, bytes }) } => {
             let text = |limit: &Option<u64>| limit.map_or("any".into(), |limit| limit.to_string());

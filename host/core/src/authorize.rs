@@ -7,10 +7,10 @@
 use crate::access::{Grant, Permission};
 use crate::change::Cause;
 use crate::function::{Call, CallNote};
-use crate::ids::{Caller, ComponentRef, LeaseId};
+use crate::ids::{Caller, ComponentRef, LeaseId, ShardId};
 use crate::key::{KeyRange, Pattern};
 use crate::placement::{PlacementChange, key_of};
-use crate::protocol::{Command, QueryReply, Request, Response};
+use crate::protocol::{ChangesRequest, Command, QueryReply, Request, Response, ScanRequest};
 use crate::state::NewSchedule;
 use crate::transaction::{Expiry, Operation, Read, Transact};
 
@@ -24,13 +24,19 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         Request::Cluster | Request::Access | Request::Note { .. } | Request::Lease { .. } => Ok(()),
         Request::Components | Request::Quotas { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
-        Request::Audit { .. } => grant.must(Permission::Admin),
+        Request::Audit { .. } | Request::SetBudget { .. } => grant.must(Permission::Admin),
+        // The audit log, as a range of keys.
+        Request::Scan(ScanRequest { shard: ShardId::SYSTEM, .. })
+        | Request::Changes(ChangesRequest { shard: ShardId::SYSTEM, .. }) => {
+            grant.must(Permission::Admin)
+        }
         // Whoever knows the id has opened the view: ids are random.
         Request::CloseView { .. } => Ok(()),
         Request::Status
         | Request::Disk
         | Request::Statistics { .. }
         | Request::Usage
+        | Request::Budgets
         | Request::Activity
         | Request::Metrics => grant.must(Permission::Observe),
         Request::ChangeLog { .. } => {
@@ -38,7 +44,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         }
         Request::Leases { .. } | Request::Component { .. } => grant.must(Permission::Backup),
         Request::Schedules { .. } => either(grant.deploy_any(), grant.must(Permission::Backup)),
-        Request::Place(PlacementChange::AddNode { address }) => {
+        Request::Place(PlacementChange::AddNode { address }) | Request::Join { address, .. } => {
             let key = key_of(address).map(|key| Pattern::of_name(&key.to_ascii_lowercase()));
             grant.must(Permission::Join(key.unwrap_or_else(Pattern::all)))
         }
@@ -93,7 +99,9 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
             call(grant, it)
         }
         Command::Unschedule { name } => grant.deploy(name),
-        Command::Retain(_) | Command::SetQuota { .. } => grant.must(Permission::Admin),
+        Command::Retain(_) | Command::SetQuota { .. } | Command::Unpause => {
+            grant.must(Permission::Admin)
+        }
         // No client may ask for these: see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.must(Permission::Admin)

@@ -59,10 +59,18 @@ pub enum Defect {
     OldPermissions,
     /// A quota does not count the writes that transactions across shards have prepared.
     UnreservedQuota,
+    /// A backup writes its manifest before its parts.
+    ManifestFirst,
+    /// A followed backup that starts again goes on from now, and not from the end of its last segment.
+    ForgetStart,
+    /// A restore passes over a missing segment.
+    IgnoreHole,
+    /// A restore lets all leases end at once.
+    EndLeases,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 25] = [
+    pub const ALL: [Defect; 29] = [
         Defect::AckBeforeSync,
         Defect::ApplyBeforeCommit,
         Defect::SkipReadValidation,
@@ -88,6 +96,10 @@ impl Defect {
         Defect::OwnTimes,
         Defect::OldPermissions,
         Defect::UnreservedQuota,
+        Defect::ManifestFirst,
+        Defect::ForgetStart,
+        Defect::IgnoreHole,
+        Defect::EndLeases,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -118,6 +130,10 @@ impl Defect {
             Defect::OwnTimes => "own-times",
             Defect::OldPermissions => "old-permissions",
             Defect::UnreservedQuota => "unreserved-quota",
+            Defect::ManifestFirst => "manifest-first",
+            Defect::ForgetStart => "forget-start",
+            Defect::IgnoreHole => "ignore-hole",
+            Defect::EndLeases => "end-leases",
         }
     }
 }

@@ -16,13 +16,15 @@ mod timed;
 
 pub use command::{Command, Entry, RestoredPart, Upload, UploadPart};
 pub use info::{
-    ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo, LeasePage,
-    NodeStatus, ReplicaStatus, ViewInfo,
+    BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo,
+    LeasePage, NodeStatus, ReplicaStatus, ViewInfo,
 };
 pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use outcome::{Outcome, OutcomeKind};
 pub use page::{ChangesPage, Item, Page};
-pub use request::{At, ChangesFrom, ChangesRequest, Consistency, Query, Request, ScanRequest};
+pub use request::{
+    At, ChangesFrom, ChangesRequest, Consistency, PROTOCOL_VERSION, Query, Request, ScanRequest,
+};
 pub use response::{DryRun, ErrorReply, QueryReply, Rehearsal, Response};
 pub use scan_token::ScanToken;
 pub use timed::Timed;

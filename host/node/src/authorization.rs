@@ -14,6 +14,7 @@
 //! needs (`aspen_core::authorize`).
 
 pub mod audit;
+pub mod budgets;
 mod change;
 mod check;
 mod copy;
@@ -23,7 +24,7 @@ mod signatures;
 mod stamp;
 
 pub use change::{change, list};
-pub use check::{allowed, is_about_node, is_current, lasts, try_to_renew, within_budget};
+pub use check::{allowed, is_about_node, is_current, lasts, try_to_renew};
 pub use copy::{begin, follow, is_settled};
 pub use leases::check_leases;
 pub use signatures::{add_signature, check_signature};

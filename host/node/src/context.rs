@@ -7,6 +7,7 @@
 
 mod access;
 mod attempts;
+mod budgets;
 mod figures;
 mod find;
 mod grants;
@@ -25,4 +26,4 @@ pub use find::{find, led, led_and_ready};
 pub use member_transport::MemberTransport;
 pub use node_context::NodeContext;
 pub use opener::ReplicaOpener;
-pub use usage::KnownClient;
+pub use usage::{KnownClient, Meter};

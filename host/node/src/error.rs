@@ -47,7 +47,7 @@ pub enum FolderError {
     #[snafu(display("{} is missing: remove the node from the cluster and join anew with an empty folder", path.display()))]
     Lost { path: PathBuf },
     /// The folder has a part of a backup only.
-    #[snafu(display("{} was not restored to the end: delete the folder and run `aspen restore` again", path.display()))]
+    #[snafu(display("{} was not restored to the end: run `aspen restore` again, or `aspen import --data`", path.display()))]
     HalfRestored { path: PathBuf },
     /// The folder is open, in another process or in this one.
     #[snafu(display("{} is in use: another process, or this one, has it open", path.display()))]

@@ -189,6 +189,25 @@ impl Folder {
         Ok(())
     }
 
+    /// Removes the node of an interrupted restore, if the folder has one. Other files stay.
+    pub fn clear_half_restored(&self) -> Result<(), FolderError> {
+        let Ok(Identity { is_restoring: true, shards, .. }) = self.identity() else {
+            return Ok(());
+        };
+        let states =
+            (0..shards).map(ShardId::new).chain([ShardId::SYSTEM]).map(|shard| self.shard(shard));
+        // The identity last: until then the folder counts as half restored.
+        let files = ["log.redb", "node.json"].map(|name| self.path.join(name));
+        states.chain(files).filter(|path| path.exists()).try_for_each(|path| {
+            let removed = if path.is_dir() {
+                std::fs::remove_dir_all(&path)
+            } else {
+                std::fs::remove_file(&path)
+            };
+            removed.context(IoSnafu { what: "remove", path })
+        })
+    }
+
     /// Makes this the folder of a new node. Its key must be written first: an identity without its
     /// key would be a node that no other node knows.
     pub fn create(&self, identity: &Identity) -> Result<(), FolderError> {

@@ -374,3 +374,6 @@ pub const FETCH_AGAIN: Duration = Duration::from_secs(1);
 /// The time for which a snapshot that another replica fetches is kept for its next piece, though a
 /// newer one has replaced it: its file takes room on the disk.
 pub const OUTGOING_KEEP: Duration = Duration::from_secs(30);
+
+/// Prefixes with a budget. A node compares the keys of each request with all of them. One more is refused.
+pub const BUDGETS_MAX: usize = 256;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | 1 | all that came before versions were counted |
 //! | 2 | quotas, `sign` and `join:KEY`, principals in calls, `aspen:function@0.1.1` |
+//! | 3 | paused schedules, budgets of prefixes; a joining node tells its version |
 //!
 //! Promises that no node is sent an entry or an access list that its program cannot read. A new cluster has the version of
 //! its founder. An older cluster keeps its version until a client first asks for something newer, so until then its nodes
@@ -13,65 +14,86 @@ use std::sync::atomic::Ordering;
 
 use aspen_core::access::{AccessChange, Permission};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::placement::{PLACEMENT_KEY, Placement};
+use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::protocol::{Command, ErrorReply, Request};
 use futures::future::try_join_all;
 
 use crate::context::NodeContext;
 use crate::system::{self, stored};
 
-/// The newest version that this program knows.
-pub const PROTOCOL_VERSION: u32 = 2;
-
 /// The key of the version in the system group; absent for version 1.
 pub const PROTOCOL_KEY: &str = "protocol";
 
-/// Returns true if this node knows that the cluster has the newest version.
-pub fn is_newest(node: &NodeContext) -> bool {
-    let known = node.has_newest_protocol();
-    let is_stored = || matches!(stored::<u32>(node, PROTOCOL_KEY), Ok(Some(it)) if it.value >= PROTOCOL_VERSION);
-    if !known.load(Ordering::Relaxed) && is_stored() {
-        known.store(true, Ordering::Relaxed);
+/// The version from which on functions can ask for the principal.
+pub const PRINCIPALS: u32 = 2;
+
+/// Returns true if this node knows that the cluster has this version, or a later one.
+pub fn has(node: &NodeContext, version: u32) -> bool {
+    let known = node.protocol();
+    if known.load(Ordering::Relaxed) < version
+        && let Ok(Some(stored)) = stored(node, PROTOCOL_KEY)
+    {
+        known.fetch_max(stored.value, Ordering::Relaxed);
     }
-    known.load(Ordering::Relaxed)
+    known.load(Ordering::Relaxed) >= version
 }
 
-/// Returns true if a request needs the newest version. Components are looked at when they are compiled.
-pub fn needs_newest(request: &Request) -> bool {
-    let is_new = |permission: &Permission| match permission {
+/// Fails unless all nodes can follow a request, the node that it adds included. Components are looked at when they are
+/// compiled.
+pub async fn check(node: &NodeContext, request: &Request) -> Result<(), ErrorReply> {
+    let is_of_2 = |permission: &Permission| match permission {
         Permission::Join(key) => !key.is_all(),
         other => matches!(other, Permission::Sign(_)),
     };
-    match request {
-        Request::ChangeAccess(AccessChange::SetRole { permissions, .. }) => {
-            permissions.iter().any(is_new)
+    let version = match request {
+        Request::Join { version, .. } => return may_join(node, *version).await,
+        Request::Place(PlacementChange::AddNode { .. }) => return may_join(node, 2).await,
+        Request::ChangeAccess(AccessChange::SetRole { permissions, .. })
+            if permissions.iter().any(is_of_2) =>
+        {
+            2
         }
-        other => matches!(other, Request::Write { command: Command::SetQuota { .. }, .. }),
-    }
+        Request::Write { command: Command::SetQuota { .. }, .. } => 2,
+        Request::Write { command: Command::Unpause, .. } | Request::SetBudget { .. } => 3,
+        _ => 1,
+    };
+    require(node, version).await
 }
 
-/// Gives the cluster the newest version, for good. Fails unless the cluster has that version or every node knows it.
-pub async fn require_newest(node: &NodeContext) -> Result<(), ErrorReply> {
-    if is_newest(node) {
+async fn may_join(node: &NodeContext, knows: u32) -> Result<(), ErrorReply> {
+    let version: u32 = system::latest(node, PROTOCOL_KEY).await?.value;
+    let reason = format!(
+        "the cluster has protocol version {version}, which this program does not know: upgrade Aspen here"
+    );
+    if knows >= version { Ok(()) } else { Err(ErrorReply::Invalid { reason }) }
+}
+
+/// Gives the cluster a version, for good. Fails unless the cluster has that version or every node knows it.
+pub async fn require(node: &NodeContext, version: u32) -> Result<(), ErrorReply> {
+    if has(node, version) {
         return Ok(());
     }
     let placement = system::latest::<Placement>(node, PLACEMENT_KEY).await?.value;
-    if is_newest(node) {
+    if has(node, version) {
         return Ok(());
     }
     let others = placement.nodes.iter().filter(|(id, _)| **id != node.id());
-    try_join_all(others.map(|(id, placed)| must_know(node, *id, &placed.address))).await?;
-    let raise =
-        |version: &mut u32| Ok(std::mem::replace(version, PROTOCOL_VERSION) < PROTOCOL_VERSION);
+    try_join_all(others.map(|(id, placed)| must_know(node, *id, &placed.address, version))).await?;
+    let raise = |stored: &mut u32| Ok(std::mem::replace(stored, version) < version);
     system::update(node, PROTOCOL_KEY, raise).await?;
-    node.has_newest_protocol().store(true, Ordering::Relaxed);
+    node.protocol().fetch_max(version, Ordering::Relaxed);
     Ok(())
 }
 
-async fn must_know(node: &NodeContext, peer: NodeId, address: &str) -> Result<(), ErrorReply> {
+async fn must_know(
+    node: &NodeContext,
+    peer: NodeId,
+    address: &str,
+    version: u32,
+) -> Result<(), ErrorReply> {
     let needs = "this request needs a newer version of Aspen on all nodes";
     match node.opener().net(ShardId::SYSTEM).peer(address).protocol().await {
-        Some(PROTOCOL_VERSION..) => Ok(()),
+        Some(knows) if knows >= version => Ok(()),
         Some(_) => Err(ErrorReply::Invalid { reason: format!("{needs}: upgrade {peer}") }),
         None => {
             let reason = format!("{needs}, and {peer} does not answer: start it, or remove it");

@@ -3,6 +3,7 @@
 //! `serve.rs` is the one match over all requests; each other file answers one kind.
 
 mod administration;
+mod audit_range;
 mod changes;
 mod checked;
 mod lease;

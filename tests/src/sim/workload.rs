@@ -1,7 +1,7 @@
 //! The kinds of work that clients of a run do.
 //!
 //! The order of the kinds is a part of a seed's meaning: the plan picks from [`Workload::ALL`] in that
-//! order, but for the last four, which every sixth plan has in addition. Leaves out the work itself: see `workloads.rs`.
+//! order, but for the last five, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
 
 /// A kind of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,11 +40,13 @@ pub enum Workload {
     Consumers,
     /// Keys come and go under a quota, on one shard and across shards.
     Quotas,
+    /// A backup follows the cluster and is killed again and again; some of its moments are restored.
+    Restores,
 }
 
 impl Workload {
     /// All of them.
-    pub const ALL: [Workload; 17] = [
+    pub const ALL: [Workload; 18] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -62,5 +64,6 @@ impl Workload {
         Workload::Watches,
         Workload::Consumers,
         Workload::Quotas,
+        Workload::Restores,
     ];
 }

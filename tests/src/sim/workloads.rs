@@ -14,6 +14,7 @@ mod leases;
 mod lists;
 mod numbers;
 mod quotas;
+mod restores;
 mod schedules;
 mod stale;
 mod uploads;
@@ -57,6 +58,7 @@ impl Workload {
             Workload::Versions => versions::start(site),
             Workload::Numbers => numbers::start(site),
             Workload::Quotas => quotas::start(site),
+            Workload::Restores => restores::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

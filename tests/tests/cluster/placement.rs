@@ -8,12 +8,17 @@ use std::time::{Duration, Instant};
 
 use aspen::join;
 use aspen::server::{BoundServer, ServerError};
-use aspen_client::{Client, RequestError, Ticket, TransactionOutcome, stale};
+use aspen_client::{
+    AUDIT_PREFIX, Client, Expectation, KeyRange, PeerAddr, Read, RequestError, Ticket,
+    TransactionOutcome, stale,
+};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::placement::Replicas;
-use aspen_core::protocol::{ClusterInfo, ErrorReply, Request, Response};
-use aspen_net::{IrohConfig, IrohTransport, Purpose, Transport};
-use aspen_node::Timing;
+use aspen_core::placement::{PLACEMENT_KEY, PlacementChange, Replicas};
+use aspen_core::protocol::{
+    ClusterInfo, ErrorReply, PROTOCOL_VERSION, Request, Response, ScanRequest,
+};
+use aspen_net::{Handler, IrohConfig, IrohTransport, Purpose, Transport};
+use aspen_node::{NodeHandler, Timing};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 use tokio::task::JoinHandle;
 
@@ -300,6 +305,64 @@ async fn placement_old_map_is_answered_with_the_new_one() {
     socket.close().await;
     client.close().await;
     cluster.stop().await;
+}
+
+/// Sends requests to the one node of a new cluster, as an administrator.
+async fn answers(requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
+    let folder = tempfile::tempdir().unwrap();
+    let store = aspen_node::open(folder.path()).await.unwrap();
+    let own: PeerAddr = store.node().map().placement.address(id(1)).unwrap().parse().unwrap();
+    let (handler, mut answers) = (NodeHandler(store.node().clone()), vec![]);
+    for request in requests {
+        answers.push(from_node(
+            &handler.handle(own.id.into(), Purpose::Client, to_node(&request)).await,
+        ));
+    }
+    store.close().await;
+    answers
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn placement_takes_no_node_with_an_older_program() {
+    let address = || format!("{}@127.0.0.1:1", "07".repeat(32));
+    let older = [
+        Request::Place(PlacementChange::AddNode { address: address() }),
+        Request::Join { address: address(), version: PROTOCOL_VERSION - 1 },
+    ];
+    for answer in answers(older).await {
+        assert!(format!("{answer:?}").contains("upgrade Aspen here"), "{answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn placement_map_cannot_be_read_through_the_audit_range() {
+    let scan = |range, reads| {
+        let (shard, limit, bytes) = (ShardId::SYSTEM, 9, 999);
+        let (reverse, keys_only, consistency, view) = Default::default();
+        Request::Scan(ScanRequest {
+            shard,
+            range,
+            reverse,
+            keys_only,
+            limit,
+            bytes,
+            reads,
+            consistency,
+            view,
+        })
+    };
+    let to = |end: Option<&'static str>| KeyRange {
+        start: AUDIT_PREFIX.into(),
+        end: end.map(Into::into),
+    };
+    let wider = [KeyRange::all(), to(None), to(Some("_aspen/z")), to(Some("_"))];
+    let condition = Read::key(PLACEMENT_KEY.try_into().unwrap(), Expectation::Absent);
+    let requests = wider.map(|range| scan(range, vec![])).into_iter();
+    for answer in
+        answers(requests.chain([scan(KeyRange::prefix(AUDIT_PREFIX), vec![condition])])).await
+    {
+        assert!(matches!(answer, Response::Error(ErrorReply::Invalid { .. })), "{answer:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

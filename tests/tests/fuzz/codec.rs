@@ -266,6 +266,7 @@ fn requests() -> Vec<Request> {
             wait_ms: 300,
             consistency: Consistency::Stale { max_age_ms: 300 },
         }),
+        Request::SetBudget { prefix: "a*".parse().unwrap(), units: 7.try_into().ok() },
         Request::Place(PlacementChange::AddNode { address: "00@127.0.0.1:4000".into() }),
         Request::Place(PlacementChange::Move {
             shard: SHARD,

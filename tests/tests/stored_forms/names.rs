@@ -15,9 +15,9 @@ use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
 use aspen_core::key::KeyRange;
 use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas};
 use aspen_core::protocol::{
-    At, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, Command, ComponentInfo,
-    ComponentPart, Consistency, DiskUse, DryRun, Entry, ErrorReply, Item, LeaseInfo, LeasePage,
-    NodeActivity, NodeMetrics, NodeStatus, Outcome, Page, Query, QueryReply, Rehearsal,
+    At, BudgetUsage, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, Command,
+    ComponentInfo, ComponentPart, Consistency, DiskUse, DryRun, Entry, ErrorReply, Item, LeaseInfo,
+    LeasePage, NodeActivity, NodeMetrics, NodeStatus, Outcome, Page, Query, QueryReply, Rehearsal,
     ReplicaStatus, Request, Response, RestoredPart, ScanRequest, ScanToken, Upload, UploadPart,
     ViewInfo, WatchToken,
 };
@@ -58,7 +58,7 @@ fn lines() -> String {
         WatchToken ChangeLog ChangeLogStatus Retention FinishWithoutTime At
         RestoredPart LeasePage ComponentPart Rehearsal AccessList Principal AccessEvent
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
-        AuditEvent AuditKind CallerPrincipal NodeActivity
+        AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
     }
 }
 

@@ -9,6 +9,7 @@ use super::chain::{CHANGES, Segment, numbers};
 use super::error::*;
 use super::files::Files;
 use super::functions::{decrypt, read_component};
+use super::hash::RecordsHash;
 use super::manifest::{Functions, Manifest, Totals};
 use super::moment::{bases, ranges};
 use super::part::PartReader;
@@ -18,6 +19,8 @@ use super::part::PartReader;
 pub struct Checked {
     /// The size of the newest whole backup.
     pub totals: Totals,
+    /// The records hash of the last moment, if that is the moment of a whole backup.
+    pub hash: Option<RecordsHash>,
     /// The times of which every moment can be restored: first and last moment of each.
     pub ranges: Vec<(Timestamp, Timestamp)>,
 }
@@ -36,7 +39,9 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<Checked, Backup
     for number in numbers(&changes)? {
         check_segment(&changes, &Segment::read(&changes, number)?, &progress)?;
     }
-    Ok(Checked { totals, ranges: ranges(files)? })
+    let ranges = ranges(files)?;
+    let is_last = ranges.last().is_some_and(|(_, last)| last.get() == newest.time);
+    Ok(Checked { totals, hash: RecordsHash::of_manifest(newest).filter(|_| is_last), ranges })
 }
 
 fn check_base(
@@ -46,20 +51,23 @@ fn check_base(
 ) -> Result<(), BackupError> {
     let router = ShardRouter::new(manifest.shards).ok();
     for (shard, content) in &manifest.content {
-        let mut last: Option<Key> = None;
+        let (mut last, mut hash) = (None::<Key>, RecordsHash::default());
         for part in &content.records {
             let mut reader = PartReader::open(files, part)?;
             while let Some((key, record)) = reader.record()? {
                 let home = router.as_ref().map(|router| router.shard(key.as_bytes()).get());
+                // Backups without a hash may state too low a revision.
                 let is_good = home == Some(*shard)
                     && last.as_ref() < Some(&key)
-                    && record.mod_revision.get() <= content.revision;
+                    && (record.mod_revision.get() <= content.revision || content.hash.is_none());
                 let reason = format!("{key} does not belong there");
                 ensure!(is_good, DamagedSnafu { path: files.folder().join(&part.file), reason });
+                hash.add(&key, &record);
                 last = Some(key);
             }
             progress(Totals { keys: part.entries, bytes: part.bytes });
         }
+        hash.must_match(files, *shard, content)?;
         if let Some(part) = &content.leases {
             let mut reader = PartReader::open(files, part)?;
             while reader.lease()?.is_some() {}

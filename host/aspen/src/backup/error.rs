@@ -7,7 +7,6 @@ use aspen_core::protocol::ErrorReply;
 use snafu::Snafu;
 
 use crate::print::exact_time;
-use crate::server::ServerError;
 
 /// A backup cannot be made, read or restored.
 #[derive(Debug, Snafu)]
@@ -68,9 +67,6 @@ pub enum BackupError {
     /// The cluster refuses a component or a name.
     #[snafu(display("restoring {what}: {source}"))]
     Write { what: String, source: WriteError },
-    /// The new node does not start.
-    #[snafu(display("{source}"), context(false))]
-    Server { source: ServerError },
     /// The new node has no client.
     #[snafu(display("{source}"), context(false))]
     Connect { source: ConnectError },

@@ -18,16 +18,17 @@ use aspen_client::{
     Client, KeyRange, RequestError, ShardId, Timestamp, Watch, WatchFrom, WatchOptions,
 };
 use aspen_core::change::ChangeSet;
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::LeaseId;
 use aspen_core::placement::ShardRouter;
 use snafu::{ResultExt, ensure};
-use tokio_real::time::sleep;
+use tokio::time::sleep;
 
 use super::chain::{CHANGES, Segment, numbered, numbers};
 use super::error::*;
 use super::files::Files;
 use super::functions;
-use super::make::{make, panicked};
+use super::make::{in_background, make};
 use super::manifest::{Functions, Manifest, Part, Totals};
 use super::moment::{BASE, bases, find};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
@@ -47,7 +48,7 @@ pub struct FollowOptions {
     pub base_every: Duration,
     /// The time for which every moment stays restorable; `None`: for ever.
     pub keep: Option<Duration>,
-    /// Bytes a second of a whole backup at most.
+    /// The rate of a whole backup, as for [`make`].
     pub rate: Option<u64>,
 }
 
@@ -108,7 +109,7 @@ pub async fn follow(
             }
         }
     };
-    tokio_real::select! { ended = changes => ended, ended = whole => ended }
+    tokio::select! { biased; ended = changes => ended, ended = whole => ended }
 }
 
 /// Makes the folder ready. Nobody else writes there until the file that this returns is dropped.
@@ -190,7 +191,12 @@ impl Follower<'_> {
             let token = last.token.parse().map_err(|_| ());
             let reason = format!("segment {number} has no token");
             let token = token.or_else(|()| DamagedSnafu { path, reason }.fail())?;
-            match from(WatchFrom::Token(token)).await {
+            let place = if is_planted(Defect::ForgetStart) {
+                WatchFrom::Now
+            } else {
+                WatchFrom::Token(token)
+            };
+            match from(place).await {
                 Err(RequestError::Compacted { .. }) => {}
                 watch => {
                     let watch = watch?;
@@ -222,8 +228,9 @@ impl Follower<'_> {
 
     /// Saves everything up to now. Returns the number of change sets.
     async fn step(&mut self) -> Result<u64, BackupError> {
-        let functions = functions::copy(self.client, &self.files).await?;
         let mark = self.client.mark(KeyRange::all()).await?;
+        // After the mark, so that no name of its time is missing.
+        let functions = functions::copy(self.client, &self.files).await?;
         let number = self.last.number + 1;
         let mut parts = PartFiles::new(&self.files, format!("segment-{number}"), "changes");
         let (mut batch, mut bytes) = (vec![], 0);
@@ -289,7 +296,7 @@ async fn write(mut parts: PartFiles, sets: Vec<ChangeSet>) -> Result<PartFiles, 
         sets.iter().try_for_each(|set| parts.file()?.change_set(set))?;
         Ok(parts)
     };
-    tokio_real::task::spawn_blocking(write).await.map_err(panicked)?
+    in_background(write).await
 }
 
 /// Makes a whole backup as of a moment not before `since`, and removes what is too old.

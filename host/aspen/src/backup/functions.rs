@@ -15,6 +15,8 @@ use super::manifest::{Functions, NameContent, ScheduleContent, component_file, c
 
 /// Copies the components, names, schedules and settings of now. Components that are in the folder already are not read again.
 pub async fn copy(client: &Client, files: &Files) -> Result<Functions, BackupError> {
+    // First, for schedules change by themselves.
+    let schedules = client.schedules().await?;
     let (mut names, mut components) = (vec![], BTreeSet::new());
     for info in client.components().await? {
         let alias = client.history(info.name.as_str()).await?;
@@ -33,7 +35,6 @@ pub async fn copy(client: &Client, files: &Files) -> Result<Functions, BackupErr
             files.save(&name, &client.component(*component).await?)?;
         }
     }
-    let schedules = client.schedules().await?;
     let schedules =
         schedules.iter().map(|(name, schedule)| ScheduleContent::new(name, schedule)).collect();
     let components = components.iter().map(ToString::to_string).collect();

@@ -1,7 +1,7 @@
 //! Making a backup of a cluster that serves.
 //!
 //! ```text
-//! leases | time T | records of each shard as of T, up to 16 shards at a time | components, names, schedules | manifest
+//! leases | time T | schedules, names, components | records of each shard as of T, up to 16 shards at a time | manifest
 //! ```
 //!
 //! Promises the records of one moment on all shards: whole transactions, each with all that it depends on, and every
@@ -9,10 +9,9 @@
 //! with the shards that it lacks, as of the same moment, as long as the cluster keeps the changes since then.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use aspen_client::{At, Client, RequestError, ScanOptions, ShardId, Timestamp};
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::LeaseId;
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::LeaseImage;
@@ -22,14 +21,16 @@ use snafu::{ResultExt, ensure};
 use super::error::*;
 use super::files::Files;
 use super::functions;
+use super::hash::RecordsHash;
 use super::manifest::{FORM, Functions, Manifest, ShardContent, Totals};
+use super::pace::Pace;
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 
 /// Shards that are copied at a time.
 const SHARDS_AT_ONCE: usize = 16;
 
 /// Makes a backup of `client`'s cluster in a folder, or goes on with the one that was begun there. Copies `rate` bytes a second at most, if
-/// given. Calls `progress` with the size of what was copied since the last time.
+/// given; else yields to clients that write. Calls `progress` with the size of what was copied since the last time.
 pub async fn make(
     client: &Client,
     files: &Files,
@@ -68,25 +69,26 @@ pub async fn make_of(
         }
     };
     let time = Timestamp::new(manifest.time);
-    let pace = Pace { begun: Instant::now(), bytes: AtomicU64::new(0), rate };
-    let left = (0..info.shards).filter(|shard| !is_copied(&manifest, *shard)).collect::<Vec<_>>();
+    if is_planted(Defect::ManifestFirst) {
+        manifest.complete(files)?;
+    }
+    if manifest.functions == Functions::default() {
+        let functions = functions::copy(client, files).await?;
+        manifest.functions = functions::encrypt(files, functions, "functions.json".into())?;
+        manifest.save_begun(files)?;
+    }
+    let left = manifest.missing_shards();
+    // A shard that waits for its turn has no view yet, and its past grows dearer with every write.
+    let pace = Pace::new(client, rate.or((left.len() > SHARDS_AT_ONCE).then_some(u64::MAX)));
     let copies = left.into_iter().map(|shard| copy(client, files, shard, time, &pace, &progress));
     let mut copies = iter(copies).buffer_unordered(SHARDS_AT_ONCE);
     while let Some((shard, copied)) = copies.try_next().await? {
         let content = manifest.content.entry(shard).or_default();
-        (content.revision, content.records) = (copied.revision, copied.records);
+        *content = ShardContent { leases: content.leases.take(), ..copied };
         manifest.save_begun(files)?;
     }
-    drop(copies);
-    let functions = functions::copy(client, files).await?;
-    manifest.functions = functions::encrypt(files, functions, "functions.json".into())?;
     manifest.complete(files)?;
     Ok(manifest)
-}
-
-fn is_copied(manifest: &Manifest, shard: u16) -> bool {
-    // A shard without keys has one empty file.
-    manifest.content.get(&shard).is_some_and(|content| !content.records.is_empty())
 }
 
 /// Chooses the moment, and saves the leases.
@@ -136,55 +138,43 @@ async fn copy(
     files: &Files,
     shard: u16,
     time: Timestamp,
-    pace: &Pace,
+    pace: &Pace<'_>,
     progress: &impl Fn(Totals),
 ) -> Result<(u16, ShardContent), BackupError> {
     let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
     let mut scan = client.scan_shard(ShardId::new(shard), options).await?;
     let mut records = PartFiles::new(files, format!("shard-{shard}"), "records");
+    let (mut hash, mut revision) = (RecordsHash::default(), None);
     while let Some(items) = scan.next_page().await? {
-        let (mut with, keys) = (records, items.len() as u64);
+        // A transaction across shards may finish after a later commit, and so above the revision of the view.
+        revision = revision.max(items.iter().map(|item| item.record.mod_revision).max());
+        let mut size = Totals { keys: items.len() as u64, bytes: 0 };
         let add = move || {
-            let before = with.bytes();
-            let mut items = items.iter();
-            items.try_for_each(|item| with.file()?.record(&item.key, &item.record))?;
-            let bytes = with.bytes() - before;
-            Ok::<_, BackupError>((with, bytes))
+            for item in &items {
+                records.file()?.record(&item.key, &item.record)?;
+                size.bytes += hash.add(&item.key, &item.record);
+            }
+            Ok((records, hash, size))
         };
-        let added = tokio_real::task::spawn_blocking(add).await.map_err(panicked)?;
-        let bytes;
-        (records, bytes) = added?;
-        progress(Totals { keys, bytes });
-        pace.wait(bytes).await;
+        (records, hash, size) = in_background(add).await?;
+        progress(size);
+        pace.wait(size.bytes).await;
     }
-    let revision = scan.revision().map_or(0, |revision| revision.get());
+    let revision = revision.max(scan.revision()).map_or(0, |revision| revision.get());
     scan.close().await;
     // One at least, so that the manifest tells that the shard is copied.
     records.file()?;
-    let records = records.finish()?;
-    Ok((shard, ShardContent { revision, records, leases: None }))
+    let (records, hash) = (records.finish()?, Some(hash.to_string()));
+    Ok((shard, ShardContent { revision, records, hash, leases: None }))
 }
 
-/// The rate of a backup.
-struct Pace {
-    begun: Instant,
-    bytes: AtomicU64,
-    /// Bytes a second.
-    rate: Option<u64>,
-}
-
-impl Pace {
-    /// Notes that `bytes` were copied, and waits if that was too fast.
-    async fn wait(&self, bytes: u64) {
-        let copied = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if let Some(rate) = self.rate {
-            let due = Duration::from_secs_f64(copied as f64 / rate.max(1) as f64);
-            tokio_real::time::sleep(due.saturating_sub(self.begun.elapsed())).await;
-        }
+/// Does work that blocks, on another thread. The simulation has one thread.
+pub async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
+) -> Result<T, BackupError> {
+    if cfg!(madsim) {
+        return work();
     }
-}
-
-/// Tells that a thread panicked, which is a bug.
-pub fn panicked(_: tokio_real::task::JoinError) -> BackupError {
-    RequestError::Protocol.into()
+    // The thread panics only with a bug.
+    tokio_real::task::spawn_blocking(work).await.map_err(|_| RequestError::Protocol)?
 }

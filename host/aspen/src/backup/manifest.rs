@@ -1,6 +1,7 @@
 //! The manifest of a backup: what it holds, and the checksum of each file.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, CallerPrincipal, ComponentHash, ComponentRef, Name, Timestamp};
@@ -47,6 +48,8 @@ pub struct ShardContent {
     pub revision: u64,
     /// The files with records, in order of keys.
     pub records: Vec<Part>,
+    /// The records hash of the shard, 64 hex digits; `None` in backups of earlier versions.
+    pub hash: Option<String>,
     /// The file with leases.
     pub leases: Option<Part>,
 }
@@ -132,7 +135,12 @@ pub struct Totals {
 impl Manifest {
     /// Reads the manifest of a complete backup; `None`: there is none.
     pub fn find(files: &Files) -> Result<Option<Manifest>, BackupError> {
-        read(files, COMPLETE)
+        let manifest: Option<Manifest> = read(files, COMPLETE)?;
+        if let Some(shard) = manifest.as_ref().and_then(|it| it.missing_shards().pop()) {
+            let reason = format!("it lacks shard {shard}");
+            return DamagedSnafu { path: files.folder().join(COMPLETE), reason }.fail();
+        }
+        Ok(manifest)
     }
 
     /// Reads the manifest of a complete backup.
@@ -171,6 +179,13 @@ impl Manifest {
         removed.context(IoSnafu { what: "remove", path })
     }
 
+    /// Returns the shards whose records are not copied. A shard without keys has one empty file.
+    pub fn missing_shards(&self) -> Vec<u16> {
+        (0..self.shards)
+            .filter(|shard| self.content.get(shard).is_none_or(|it| it.records.is_empty()))
+            .collect()
+    }
+
     /// Returns the size of the records.
     pub fn totals(&self) -> Totals {
         let parts = self.content.values().flat_map(|shard| &shard.records);
@@ -182,6 +197,14 @@ impl Manifest {
 }
 
 impl Functions {
+    /// Takes those schedules of an earlier list that were due in a time whose changes are not restored: they must run again.
+    pub fn undo_runs(&mut self, earlier: Vec<ScheduleContent>, lost: RangeInclusive<u64>) {
+        for schedule in earlier.into_iter().filter(|schedule| lost.contains(&schedule.due)) {
+            self.schedules.retain(|it| (&it.name, &it.key) != (&schedule.name, &schedule.key));
+            self.schedules.push(schedule);
+        }
+    }
+
     /// Leaves out what names were pointed to later.
     pub fn up_to(mut self, time: Timestamp) -> Functions {
         let is_later = |of: &u64| *of > time.get();
@@ -266,6 +289,7 @@ pub fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(bytes)
 }
 
-fn unhex(text: &str) -> Option<Vec<u8>> {
+/// Returns the bytes that hex digits stand for.
+pub fn unhex(text: &str) -> Option<Vec<u8>> {
     data_encoding::HEXLOWER.decode(text.as_bytes()).ok()
 }

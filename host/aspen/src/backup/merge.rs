@@ -11,18 +11,20 @@
 use std::collections::{BTreeMap, HashMap};
 
 use aspen_core::change::Image;
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{LeaseId, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::RestoredPart;
 use aspen_core::state::LeaseImage;
 use aspen_core::view::Record;
-use tokio_real::sync::mpsc;
 
 use super::changes::{SavedChange, SavedSet};
 use super::error::*;
+use super::hash::RecordsHash;
+use super::manifest::Totals;
 use super::moment::Moment;
-use super::part::{LeaseEntry, PartReader, RecordsSum};
+use super::part::{LeaseEntry, PartReader};
 
 /// Bytes of keys and values after which a part is proposed.
 const PART_BYTES: usize = 1 << 20;
@@ -78,11 +80,14 @@ impl Changed {
 /// The result of reading.
 #[derive(Debug, Default)]
 pub struct Read {
-    pub keys: u64,
-    pub sum: RecordsSum,
+    pub totals: Totals,
+    pub hash: RecordsHash,
     /// The revision of each shard; none if the new cluster has another number of shards.
     pub revisions: BTreeMap<ShardId, Revision>,
 }
+
+/// Takes a part for a shard. Returns false to end the reading.
+pub type PartSink = Box<dyn Fn(ShardId, RestoredPart) -> bool + Send>;
 
 /// Reads the records of all shards, and sends them in parts.
 pub struct Reader {
@@ -99,32 +104,17 @@ pub struct Reader {
     renumbered: BTreeMap<(ShardId, LeaseId, ShardId), LeaseId>,
     /// Read and not sent yet.
     parts: BTreeMap<ShardId, (RestoredPart, usize)>,
-    sender: mpsc::Sender<(ShardId, RestoredPart)>,
+    sink: PartSink,
     read: Read,
 }
 
 impl Reader {
     /// Makes a reader for a cluster with the shards of `router`.
-    pub fn new(
-        moment: Moment,
-        router: ShardRouter,
-        sender: mpsc::Sender<(ShardId, RestoredPart)>,
-    ) -> Reader {
+    pub fn new(moment: Moment, router: ShardRouter, sink: PartSink) -> Reader {
         let is_same = router.shards() == moment.manifest.shards;
         let ends = HashMap::new();
         let (leases, next_lease, renumbered, parts, read) = Default::default();
-        Reader {
-            moment,
-            router,
-            is_same,
-            leases,
-            ends,
-            next_lease,
-            renumbered,
-            parts,
-            sender,
-            read,
-        }
+        Reader { moment, router, is_same, leases, ends, next_lease, renumbered, parts, sink, read }
     }
 
     /// Reads everything.
@@ -149,16 +139,18 @@ impl Reader {
             }
         }
         for (shard, content) in std::mem::take(&mut self.moment.manifest.content) {
-            let shard = ShardId::new(shard);
+            let (shard, mut hash) = (ShardId::new(shard), RecordsHash::default());
             self.revision(shard, Revision::new(content.revision));
             for part in &content.records {
                 let mut reader = PartReader::open(&self.moment.base, part)?;
                 while let Some((key, record)) = reader.record()? {
+                    hash.add(&key, &record);
                     if let Some(record) = changed.oldest(&key, record) {
                         self.add(shard, key, record)?;
                     }
                 }
             }
+            hash.must_match(&self.moment.base, shard.get(), &content)?;
         }
         let shards: Vec<ShardId> = self.parts.keys().copied().collect();
         shards.into_iter().try_for_each(|shard| self.send(shard))?;
@@ -242,8 +234,8 @@ impl Reader {
                 record.lease = lease.lease;
             }
         }
-        self.read.keys += 1;
-        self.read.sum.add(&key, &record);
+        self.read.totals.keys += 1;
+        self.read.totals.bytes += self.read.hash.add(&key, &record);
         let bytes = key.as_bytes().len() + record.value.as_bytes().len();
         let (part, size) = self.part(shard);
         if let Some(lease) = lease
@@ -287,8 +279,11 @@ impl Reader {
     fn send(&mut self, shard: ShardId) -> Result<(), BackupError> {
         let Some((part, _)) = self.parts.remove(&shard) else { return Ok(()) };
         // Nobody listens any more if a part was refused: that error is told.
-        let sent = self.sender.blocking_send((shard, part));
-        sent.map_err(|_| aspen_client::RequestError::Protocol.into())
+        if (self.sink)(shard, part) {
+            Ok(())
+        } else {
+            Err(aspen_client::RequestError::Protocol.into())
+        }
     }
 }
 
@@ -297,5 +292,6 @@ impl Reader {
 fn image(lease: &LeaseEntry) -> LeaseImage {
     let LeaseEntry { lease, ttl_ms, left_ms, is_private } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };
+    let left_ms = if is_planted(Defect::EndLeases) { 0 } else { left_ms };
     LeaseImage { lease, ttl_ms, due: RestoredPart::DUE.after(left_ms), is_private }
 }

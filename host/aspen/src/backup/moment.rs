@@ -8,6 +8,7 @@
 //!
 //! Promises an error, never another moment, where a segment is missing.
 
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::Timestamp;
 use snafu::{ResultExt, ensure};
 
@@ -126,7 +127,7 @@ fn between(files: &Files, from: u64, to: u64) -> Result<Option<Vec<Segment>>, Ba
             Some(next) => segment.is_before(next),
             None => segment.until >= to,
         };
-        if !is_next {
+        if !is_next && !is_planted(Defect::IgnoreHole) {
             return Ok(None);
         }
         // The one that ends before the whole backup may have changes that are later.

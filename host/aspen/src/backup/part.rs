@@ -88,12 +88,6 @@ impl PartFiles {
         PartFiles { files: files.clone(), name, kind, done: vec![], open: None }
     }
 
-    /// Returns the bytes so far, when they are not compressed.
-    pub fn bytes(&self) -> u64 {
-        let done = self.done.iter().map(|part| part.bytes).sum::<u64>();
-        done + self.open.as_ref().map_or(0, |open| open.part.bytes)
-    }
-
     /// Returns the file for the next entry.
     pub fn file(&mut self) -> Result<&mut PartWriter, BackupError> {
         let full = self.open.take_if(|open| open.part.bytes >= PART_BYTES);
@@ -164,24 +158,11 @@ impl PartWriter {
     }
 }
 
-fn entry_of(key: &Key, record: &Record) -> Vec<u8> {
+/// Returns a record as the files have it.
+pub fn entry_of(key: &Key, record: &Record) -> Vec<u8> {
     let Record { value, version, create_revision, mod_revision, lease } = record;
     let numbers = [version.get(), create_revision.get(), mod_revision.get(), lease.get()];
     record_entry(key, value.as_bytes(), numbers)
-}
-
-/// A checksum of records with different keys, in any order: the exclusive or of the SHA-256 of each.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RecordsSum([u8; 32]);
-
-impl RecordsSum {
-    /// Adds a record, with all its numbers.
-    pub fn add(&mut self, key: &Key, record: &Record) {
-        self.0
-            .iter_mut()
-            .zip(Sha256::digest(entry_of(key, record)))
-            .for_each(|(sum, byte)| *sum ^= byte);
-    }
 }
 
 /// Returns a record as the files have it. The numbers: version, create revision, mod revision, lease.

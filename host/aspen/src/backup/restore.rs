@@ -4,117 +4,119 @@
 //! backup | records and leases -> the first node's log, many parts at a time | read back | settings, components | schedules, last part
 //! ```
 //!
-//! Promises a cluster with a key and an id of its own, so that it never talks to the one that was saved, and a node that
-//! does not start unless it has everything. The cluster has one node; others join as they join any cluster. With as many
-//! shards as before, revisions and the ids of leases are the same as before. With another number all revisions begin
-//! anew, and leases have other ids.
+//! Promises that the node has read back what the backup holds. With as many shards as before, revisions and the ids of leases
+//! are the same as before. With another number all revisions begin anew, and leases have other ids. Leaves out the making of the
+//! node, which must serve nobody yet (`join.rs`).
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::Arc;
 
 use aspen_core::ids::{Revision, ShardId, Timestamp};
-use aspen_core::key::{Key, KeyRange};
+use aspen_core::key::Key;
+use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::RestoredPart;
 use aspen_core::view::Record;
-use aspen_node::{Folder, ShardedRaftNode};
+use aspen_node::ShardedRaftNode;
+use futures::future::join;
 use futures::stream::{StreamExt, TryStreamExt, unfold};
 use snafu::ensure;
-use tokio_real::sync::mpsc;
+use tokio::sync::mpsc;
 
 use super::error::*;
 use super::files::Files;
 use super::functions;
-use super::make::panicked;
+use super::hash::RecordsHash;
+use super::make::in_background;
 use super::manifest::{Functions, ScheduleContent, Totals};
 use super::merge::Reader;
 use super::moment::{Moment, find};
-use super::part::{RECORD_HEAD, RecordsSum};
-use crate::join;
-use crate::server::ServerError;
+use super::part::RECORD_HEAD;
 
 /// Parts that are on their way into the log.
 const PARTS_AT_ONCE: usize = 8;
 
-/// The new cluster.
-#[derive(Clone, Copy, Debug)]
-pub struct RestoreOptions {
-    /// The moment; `None`: the latest.
-    pub to: Option<Timestamp>,
-    /// The number of shards; `None`: as before.
-    pub shards: Option<u16>,
-    /// Replicas of each shard, as far as there are nodes.
-    pub replicas: u8,
-    /// False: the cluster makes no calls by itself.
-    pub schedules: bool,
-}
+/// Parts that are read ahead. The one thread of the simulation reads all parts first.
+const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { PARTS_AT_ONCE };
 
-/// Makes the first node of a new cluster in `data`, with everything that a backup holds as of a moment. Calls `progress`
-/// with the size of what was restored since the last time. Returns the moment.
-pub async fn restore(
-    files: &Files,
-    data: &Path,
-    options: RestoreOptions,
-    progress: impl Fn(Totals),
-) -> Result<Timestamp, BackupError> {
-    let moment = find(files, options.to)?;
-    // Before anything is made: the key may be a wrong one.
-    let (folder, listed) = &moment.functions;
-    let functions = functions::decrypt(folder, listed)?.up_to(moment.time);
-    let (time, shards) = (moment.time, options.shards.unwrap_or(moment.manifest.shards));
-    let server = join::init_restoring(data, shards, options.replicas).await?;
-    let node = server.node().clone();
-    let restored = fill(moment, functions, &node, options, progress).await;
-    drop(node);
-    server.stop().await;
-    restored?;
-    let folder = Folder::open_existing(data).map_err(ServerError::from)?;
-    let identity = folder.identity().map_err(ServerError::from)?;
-    let identity = aspen_node::Identity { is_restoring: false, ..identity };
-    folder.save(&identity).map_err(ServerError::from)?;
-    Ok(time)
-}
+/// The time after the end of a segment in which its schedules were listed, as a rule, in milliseconds.
+const LISTED_WITHIN_MS: u64 = 1_000;
 
-async fn fill(
+/// A moment of a backup whose files are found.
+pub struct Restorable {
     moment: Moment,
     functions: Functions,
-    node: &Arc<ShardedRaftNode>,
-    options: RestoreOptions,
-    progress: impl Fn(Totals),
-) -> Result<(), BackupError> {
-    let (sender, receiver) = mpsc::channel(PARTS_AT_ONCE);
-    let (files, _) = moment.functions.clone();
-    let reader = Reader::new(moment, node.router(), sender);
-    let reading = tokio_real::task::spawn_blocking(move || reader.read());
-    let parts = unfold(receiver, async |mut receiver: mpsc::Receiver<_>| {
-        Some((receiver.recv().await?, receiver))
-    });
-    let proposed = parts.map(Ok).try_for_each_concurrent(PARTS_AT_ONCE, async |(shard, part)| {
-        let size = size_of(&part);
-        propose(node, shard, part).await?;
-        progress(size);
-        Ok::<_, BackupError>(())
-    });
-    // A part that is refused ends the reading, whose error would only be that.
-    proposed.await?;
-    let read = reading.await.map_err(panicked)??;
-    // Before the last part: with it times to live end, and schedules write.
-    let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
-    let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.keys);
-    ensure!(found == expected, KeysSnafu { found, expected });
-    ensure!(read_back(node).await? == read.sum, DiffersSnafu);
-    functions::restore(&files, &functions, node).await?;
-    finish(&functions.schedules, node, options, &read.revisions).await
 }
 
-/// Reads every record of the new node as a client does.
-async fn read_back(node: &ShardedRaftNode) -> Result<RecordsSum, BackupError> {
-    let mut scan = node.client().await?.scan_stream(KeyRange::all(), Default::default()).await?;
-    let mut sum = RecordsSum::default();
-    while let Some(items) = scan.next_page().await? {
-        items.iter().for_each(|item| sum.add(&item.key, &item.record));
+impl Restorable {
+    /// Finds a moment; `None`: the latest. Fails for a wrong key, before anything is made.
+    pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Restorable, BackupError> {
+        let moment = find(files, to)?;
+        let (folder, listed) = &moment.functions;
+        let mut functions = functions::decrypt(folder, listed)?.up_to(moment.time);
+        if let [last, earlier @ ..] = &moment.segments[..] {
+            let before = match earlier.first() {
+                Some(segment) => functions::decrypt(&moment.changes, &segment.functions)?,
+                None => functions::decrypt(&moment.base, &moment.manifest.functions)?,
+            };
+            functions
+                .undo_runs(before.schedules, moment.time.get() + 1..=last.until + LISTED_WITHIN_MS);
+        }
+        Ok(Restorable { moment, functions })
     }
-    Ok(sum)
+
+    /// Returns the moment.
+    pub fn time(&self) -> Timestamp {
+        self.moment.time
+    }
+
+    /// Returns the number of shards of the saved cluster.
+    pub fn shards(&self) -> u16 {
+        self.moment.manifest.shards
+    }
+
+    /// Reads the records as a restore does, and returns their size and hash.
+    pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
+        let path = self.moment.base.folder();
+        let router = ShardRouter::new(self.shards());
+        let router =
+            router.or_else(|error| DamagedSnafu { path, reason: error.to_string() }.fail())?;
+        let read = Reader::new(self.moment, router, Box::new(|_, _| true)).read()?;
+        Ok((read.totals, read.hash))
+    }
+
+    /// Fills the one node of a new cluster, and returns the hash of its records. With `is_paused` no schedule runs. Calls
+    /// `progress` with the size of each part.
+    pub async fn restore(
+        self,
+        node: &ShardedRaftNode,
+        is_paused: bool,
+        progress: impl Fn(Totals),
+    ) -> Result<RecordsHash, BackupError> {
+        let Restorable { moment, functions } = self;
+        let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
+        let (files, _) = moment.functions.clone();
+        let send = move |shard, part| sender.blocking_send((shard, part)).is_ok();
+        let reader = Reader::new(moment, node.router(), Box::new(send));
+        let parts =
+            unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
+        let progress = &progress;
+        let proposed =
+            parts.map(Ok).try_for_each_concurrent(PARTS_AT_ONCE, |(shard, part)| async move {
+                let size = size_of(&part);
+                propose(node, shard, part).await.map(|()| progress(size))
+            });
+        let (read, proposed) = join(in_background(move || reader.read()), proposed).await;
+        // A part that is refused ends the reading, whose error would only be that.
+        let read = proposed.and(read)?;
+        // Before the last part: with it times to live end, and schedules write.
+        let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
+        let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.totals.keys);
+        ensure!(found == expected, KeysSnafu { found, expected });
+        let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
+        ensure!(found == read.hash, DiffersSnafu);
+        functions::restore(&files, &functions, node).await?;
+        finish(&functions.schedules, node, is_paused, &read.revisions).await?;
+        Ok(found)
+    }
 }
 
 async fn propose(
@@ -136,12 +138,12 @@ fn size_of(part: &RestoredPart) -> Totals {
 async fn finish(
     schedules: &[ScheduleContent],
     node: &ShardedRaftNode,
-    options: RestoreOptions,
+    is_paused: bool,
     revisions: &BTreeMap<ShardId, Revision>,
 ) -> Result<(), BackupError> {
     for shard in node.router().all() {
-        let schedules = schedules.iter().filter(|_| options.schedules);
-        let schedules = schedules.filter_map(|schedule| schedule.schedule());
+        let schedules = schedules.iter().filter_map(ScheduleContent::schedule);
+        let schedules = schedules.map(|(name, schedule)| (name, schedule.with_pause(is_paused)));
         let is_here = |key: &Key| node.router().shard(key.as_bytes()) == shard;
         let schedules = schedules.filter(|(_, schedule)| is_here(&schedule.call.key)).collect();
         let revision = revisions.get(&shard).copied().unwrap_or_default();

@@ -7,6 +7,7 @@ mod keys;
 mod reports;
 
 use std::fmt::Display;
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ Examples:
   aspen access role till call:shop:sell 'read:catalog/*'       make a role, or change it
   aspen access add till-1 --role till --ticket till-1.ticket   make a principal with this role, and its ticket
   aspen access reach shop 'shop/*' 'catalog/*'                 functions of `shop` touch no other keys
+  aspen access budget 'reports/*' 200                          each node does 200 units a second for these keys
   aspen access invite n4 --ticket n4.ticket                    a ticket for one `aspen node --join`
   aspen access who write:catalog/7                             who may do this?
   aspen access remove till-1                                   no node serves it when the command ends";
@@ -137,12 +139,20 @@ pub enum AccessCommand {
         #[arg(long, conflicts_with = "keys")]
         everything: bool,
     },
+    /// Bound the work that each node does for the keys of a prefix, for all clients together.
+    Budget {
+        /// The prefix, such as `reports/*`.
+        prefix: Pattern,
+        /// Units a second, or any. A request is a unit, and so are 4 KiB in either direction and a million fuel.
+        #[arg(value_parser = |text: &str| limit(text, "any", units))]
+        units: Limit<u32>,
+    },
     /// Print the principals that have a permission.
     Who {
         /// The permission, such as `write:catalog/7` or `call:shop:sell`.
         permission: Permission,
     },
-    /// Print what each principal has asked of the nodes since they started, and what was refused.
+    /// Print what each principal has asked of the nodes since they started, and what was refused; also budgets and quotas.
     Usage,
     /// Print the last changes of roles and principals: when, by whom, what.
     Log,
@@ -251,6 +261,7 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
             let (names, keys) = (names.clone(), keys.clone());
             change(client, AccessChange::SetReach { names, keys }).await
         }
+        AccessCommand::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
         AccessCommand::Who { permission } => who(client, permission, json).await,
         AccessCommand::Usage => usage(client, json).await,
         AccessCommand::Log => log(client, json).await,
@@ -259,6 +270,20 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
         | AccessCommand::Rescue { .. } => {
             Err(Failure::Usage { message: "this command needs no cluster".into() })
         }
+    }
+}
+
+async fn budget(
+    client: &Client,
+    prefix: &Pattern,
+    units: Option<u32>,
+    as_json: bool,
+) -> Result<(), Failure> {
+    client.set_budget(prefix, units.and_then(NonZeroU32::new)).await?;
+    if as_json {
+        say(&json!({ "prefix": prefix.to_prefix(), "budget": units }).to_string())
+    } else {
+        Ok(())
     }
 }
 

@@ -20,7 +20,8 @@ Kinds:
 
 Examples:
   aspen audit --since 1h --kind denial
-  aspen audit --follow --json >> audit.jsonl     keep more than the cluster does";
+  aspen audit --follow --json >> audit.jsonl     keep more than the cluster does
+  aspen watch _aspen/audit/change/               the same events as keys, for scans, watches and consumers";
 
 /// The time between two looks for new events.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! `aspen backup` and `aspen restore`: everything of a cluster, out and in again.
+//! `aspen backup`: everything of a cluster in a folder or a stream, and the check of a backup.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -9,25 +9,24 @@ use std::time::Duration;
 use age::secrecy::ExposeSecret;
 use age::x25519::{Identity, Recipient};
 use aspen_client::{Client, Timestamp, text_of};
-use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
 use aspen_node::{LogEnd, copy_survivor, log_ends, open_survivor};
 use aspen_store::folder_of;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::backup::{
-    self, BackupError, Files, FollowOptions, Followed, Keys, RestoreOptions, Totals,
+    self, BackupError, Files, FollowOptions, Followed, Keys, RecordsHash, Restorable, Totals,
 };
 use crate::commands::backup_bar::Bar;
 use crate::commands::metrics::must_be_free;
-use crate::commands::serving::{compile_apart, keep_files_private, stop_signal};
+use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
 use crate::metrics::{replace_file, text_of_backup};
 use crate::print::{exact_time, say, size, tell};
 use crate::server::random_cluster;
 
-const BACKUP_HELP: &str = "\
+pub const BACKUP_HELP: &str = "\
 Examples:
   aspen backup /backup/monday                        everything as of now; Ctrl-C, and the same again goes on
   aspen backup - | ssh vault 'cat > monday.tar'      as one stream; `tar x` makes the folder of it
@@ -56,7 +55,8 @@ pub struct Backup {
 /// How a cluster is copied.
 #[derive(Debug, Args)]
 pub struct Copying {
-    /// Copy at most this much a second, for the sake of other clients: 16MiB [default: as fast as it goes]
+    /// Copy at most this much a second: 16MiB, or max. Without the option a backup of up to 16 shards rests most of its
+    /// first five minutes while others write much
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub rate: Option<u64>,
     /// Encrypt the backup: only the holder of the secret key for this public key can read it. Give the option once for
@@ -128,6 +128,9 @@ pub struct FromNode {
 pub struct Check {
     /// The folder of the backup.
     pub folder: PathBuf,
+    /// Also put the records of this moment together, and print their hash: `aspen verify --records --at` prints the cluster's.
+    #[arg(long, value_name = "TIME", value_parser = past)]
+    pub at: Option<u64>,
     /// The file with the secret key of an encrypted backup.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
@@ -141,36 +144,6 @@ pub struct Check {
 pub struct NewKey {
     /// The new file for the secret key. Keep a copy where the backups are not: without it nobody can read them.
     pub file: PathBuf,
-}
-
-/// `aspen restore`
-#[derive(Debug, Args)]
-#[command(after_help = BACKUP_HELP)]
-pub struct Restore {
-    /// The folder of the backup.
-    pub folder: PathBuf,
-    /// The folder of the new cluster's first node. Others join it with `aspen node --join`.
-    #[arg(long)]
-    pub data: PathBuf,
-    /// The moment, for a backup that was followed: 5m (so long ago) or 2030-01-31T08:00:00Z [default: the latest]
-    #[arg(long, value_name = "TIME", value_parser = past)]
-    pub to: Option<u64>,
-    /// The file with the secret key of an encrypted backup.
-    #[arg(long, value_name = "FILE")]
-    pub key_file: Option<PathBuf>,
-    /// Shards of the new cluster (1 to 256). With another number than before all revisions begin anew
-    /// [default: as before]
-    #[arg(long)]
-    pub shards: Option<u16>,
-    /// Replicas of each shard (1, 3 or 5), as far as there are nodes.
-    #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
-    pub replicas: u8,
-    /// Leave the schedules out: the new cluster calls no function by itself, as a test of a backup should.
-    #[arg(long)]
-    pub without_schedules: bool,
-    /// Print time, keys and bytes as JSON.
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Makes a backup.
@@ -226,7 +199,7 @@ async fn make(
     };
     let manifest = made.map_err(refused)?;
     let time = Timestamp::new(manifest.time);
-    bar.end("saved", json, manifest.totals(), &[(time, time)])
+    bar.end("saved", json, manifest.totals(), RecordsHash::of_manifest(&manifest), &[(time, time)])
 }
 
 /// Makes a backup that goes on.
@@ -369,7 +342,12 @@ pub fn check(options: &Check) -> Result<(), Failure> {
     let files = Files::new(&options.folder, secret_keys(options.key_file.as_deref())?);
     let bar = Bar::new("read");
     let checked = backup::check(&files, |size| bar.add(size)).map_err(refused)?;
-    bar.end("good", options.json, checked.totals, &checked.ranges)
+    let Some(at) = options.at.map(Timestamp::new) else {
+        return bar.end("good", options.json, checked.totals, checked.hash, &checked.ranges);
+    };
+    let (totals, hash) =
+        Restorable::find(&files, Some(at)).and_then(Restorable::hash).map_err(refused)?;
+    bar.end("good", options.json, totals, Some(hash), &[(at, at)])
 }
 
 /// Makes a key.
@@ -384,27 +362,6 @@ pub fn new_key(options: &NewKey) -> Result<(), Failure> {
     let refused = |error| format!("cannot write {}: {error}", path.display());
     written.map_err(|error| Failure::Refused { message: refused(error) })?;
     say(&key.to_public().to_string())
-}
-
-/// Makes a new cluster of a backup.
-pub async fn restore(options: &Restore) -> Result<(), Failure> {
-    keep_files_private();
-    compile_apart();
-    let Restore { folder, data, to, key_file, shards, replicas, without_schedules, json } = options;
-    let (shards, replicas, schedules) = (*shards, *replicas, !without_schedules);
-    let to = to.map(Timestamp::new);
-    let files = Files::new(folder, secret_keys(key_file.as_deref())?);
-    let bar = Bar::new("restored");
-    let options = RestoreOptions { to, shards, replicas, schedules };
-    let restored = backup::restore(&files, data, options, |size| bar.add(size)).await;
-    let time = restored.map_err(refused)?;
-    let totals = *bar.done.lock().expect("no panic while the lock is held");
-    bar.end("restored", *json, totals, &[(time, time)])?;
-    if !json {
-        eprintln!("start the cluster: aspen node --data {}", data.display());
-        eprintln!("its ticket may do everything: an access list is not a part of backups");
-    }
-    Ok(())
 }
 
 impl Copying {
@@ -437,7 +394,8 @@ pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
     Ok(Keys { recipients: vec![], identities })
 }
 
-fn refused(error: BackupError) -> Failure {
+/// Returns the failure of a command for an error.
+pub fn refused(error: BackupError) -> Failure {
     match error {
         BackupError::Request { source } => source.into(),
         error => Failure::Refused { message: error.to_string() },

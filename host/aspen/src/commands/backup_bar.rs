@@ -7,14 +7,14 @@ use aspen_client::Timestamp;
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use serde_json::json;
 
-use crate::backup::{Totals, moments};
+use crate::backup::{RecordsHash, Totals, moments};
 use crate::failure::Failure;
 use crate::print::{size, tell};
 
 /// The progress, on standard error if that is a terminal.
 pub struct Bar {
     pub bar: ProgressBar,
-    pub done: Mutex<Totals>,
+    done: Mutex<Totals>,
     begun: Instant,
 }
 
@@ -40,18 +40,26 @@ impl Bar {
         self.bar.set_message(format!("{keys} keys, {}, {rate}/s", size(done.bytes)));
     }
 
-    /// Tells the end: the size, and the moments that the backup has.
+    /// Returns the size so far.
+    pub fn done(&self) -> Totals {
+        *self.done.lock().expect("no panic while the lock is held")
+    }
+
+    /// Tells the end: the size, the records hash, and the moments that the backup has.
     pub fn end(
         &self,
         what: &str,
         as_json: bool,
         Totals { keys, bytes }: Totals,
+        hash: Option<RecordsHash>,
         ranges: &[(Timestamp, Timestamp)],
     ) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         let seconds = self.begun.elapsed().as_secs_f64();
         let (size, moments) = (size(bytes), moments(ranges));
-        let text = format!("{what}: {keys} keys, {size}, as of {moments}, in {seconds:.1} s");
+        let short = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
+        let text =
+            format!("{what}: {keys} keys, {size}{short}, as of {moments}, in {seconds:.1} s");
         let time = ranges.last().map_or(0, |(_, last)| last.get());
         let ranges: Vec<_> = ranges.iter().map(|(first, last)| [first.get(), last.get()]).collect();
         tell(
@@ -59,6 +67,7 @@ impl Bar {
             &text,
             &json!({
                 "keys": keys, "bytes": bytes, "time": time, "moments": ranges, "seconds": seconds,
+                "hash": hash.map(|hash| hash.to_string()),
             }),
         )
     }

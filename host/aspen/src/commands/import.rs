@@ -1,6 +1,10 @@
 //! `aspen import`: writing what `aspen export` has printed.
+//!
+//! Promises that lines count in their order, and that all lines before a malformed one are written. A batch of lines is one
+//! transaction on each shard, and is refused as a whole.
+//! Leaves out atomicity in a cluster that serves: `--data` makes a new cluster, whole or not at all.
 
-use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -8,18 +12,25 @@ use std::path::{Path, PathBuf};
 use aspen_client::{
     Client, Expectation, Key, Read as Expected, Transact, Value, WriteError, WriteOp,
 };
+use aspen_core::limits::{
+    REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
+};
+use aspen_node::ShardedRaftNode;
 use clap::Args;
-use futures::stream::{StreamExt, iter};
+use futures::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
+use crate::commands::serving::{keep_files_private, refused};
 use crate::failure::Failure;
+use crate::join::init_filled;
 use crate::print::tell;
 
 const IMPORT_HELP: &str = "\
 Examples:
   aspen export > keys.json                                 everything as of one moment, a line for each key
   aspen import keys.json                                   the same keys and values, here or in another cluster
+  aspen import keys.json --data n1                         a new cluster, which starts only if it has every line
   echo '{\"key\": \"a\", \"value\": \"1\"}' | aspen import -
   aspen import table.csv                                   a table with the columns key and value, as of export --csv
 
@@ -35,6 +46,12 @@ pub struct Import {
     /// Leave keys that exist as they are. An import that was interrupted then goes on where it was.
     #[arg(long)]
     pub if_absent: bool,
+    /// Make a new cluster with its first node in this folder. The node does not start unless the import is complete.
+    #[arg(long)]
+    pub data: Option<PathBuf>,
+    /// Shards of the new cluster (1 to 256).
+    #[arg(long, requires = "data", default_value_t = SHARDS_DEFAULT)]
+    pub shards: u16,
     /// Print the numbers as JSON.
     #[arg(long)]
     pub json: bool,
@@ -43,62 +60,99 @@ pub struct Import {
 /// A key and its value, nothing, or the reason why a line makes no sense.
 type Entry = Result<Option<(Key, Value)>, String>;
 
-/// Writes under way.
-const IN_FLIGHT: usize = 256;
+/// Lines of a batch. With `--if-absent` a line is two operations.
+const BATCH_LINES: u64 = TXN_OPS_MAX as u64 / 2;
+
+/// Bytes after which a batch ends. Its last line may have the largest value, and a key may count twice.
+const BATCH_BYTES: usize = (TXN_BYTES_MAX - VALUE_BYTES_MAX) / 4;
 
 /// Writes every line; a line that makes no sense ends the import and is named.
 pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
-    let Import { file, if_absent, json } = options;
+    report(options, import(client, entries(&options.file)?, options).await?)
+}
+
+/// Makes a new cluster with every line.
+pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
+    keep_files_private();
+    let entries = entries(&options.file)?;
+    let fill = async |node: &ShardedRaftNode| import(&node.client().await?, entries, options).await;
+    let filled = init_filled(data, options.shards, REPLICATION_FACTOR_DEFAULT, fill).await;
+    report(options, filled.map_err(refused)??)?;
+    eprintln!("start the cluster: aspen node --data {}", data.display());
+    Ok(())
+}
+
+fn report(options: &Import, (written, existed): (u64, u64)) -> Result<(), Failure> {
+    let text = match options.if_absent {
+        true => format!("{written} keys written, {existed} existed"),
+        false => format!("{written} keys written"),
+    };
+    tell(options.json, &text, &json!({ "written": written, "existed": existed }))
+}
+
+/// Returns the number of keys that were written, and of those that were left as they are.
+async fn import(
+    client: &Client,
+    mut entries: impl Iterator<Item = Entry>,
+    options: &Import,
+) -> Result<(u64, u64), Failure> {
+    let bar = ProgressBar::new_spinner().with_message("keys");
+    if let Ok(style) = ProgressStyle::with_template("{spinner} {human_pos} {msg}, {per_sec}") {
+        bar.set_style(style);
+    }
+    let (mut written, mut goes_on) = (0, Ok(true));
+    while let Ok(true) = goes_on {
+        let mut shards: BTreeMap<_, BTreeMap<Key, Value>> = BTreeMap::new();
+        let read = read_batch(&mut entries, |key, value| {
+            bar.inc(1);
+            let of_shard = shards.entry(client.router().shard(key.as_bytes())).or_default();
+            if !options.if_absent || !of_shard.contains_key(&key) {
+                of_shard.insert(key, value);
+            }
+        });
+        goes_on = read.map_err(|reason| Failure::Refused {
+            message: format!("{}: {reason}", options.file.display()),
+        });
+        for done in
+            join_all(shards.into_values().map(|keys| write(client, keys, options.if_absent))).await
+        {
+            match done {
+                Ok(keys) => written += keys,
+                Err(error) => goes_on = Err(error.into()),
+            }
+        }
+    }
+    let lines = bar.position();
+    bar.finish_and_clear();
+    goes_on.inspect_err(|_| eprintln!("aspen: {written} keys were written; the error:"))?;
+    Ok((written, if options.if_absent { lines - written } else { 0 }))
+}
+
+/// Gives the lines of one batch to `take`. Returns false at the end of the input.
+fn read_batch(
+    entries: &mut impl Iterator<Item = Entry>,
+    mut take: impl FnMut(Key, Value),
+) -> Result<bool, String> {
+    let (mut lines, mut bytes) = (0, 0);
+    while lines < BATCH_LINES && bytes < BATCH_BYTES {
+        let Some(entry) = entries.next() else { return Ok(false) };
+        let Some((key, value)) = entry? else { continue };
+        lines += 1;
+        bytes += key.as_bytes().len() + value.as_bytes().len();
+        take(key, value);
+    }
+    Ok(true)
+}
+
+fn entries(file: &Path) -> Result<Box<dyn Iterator<Item = Entry>>, Failure> {
     let read = open(file)?;
-    let entries: Box<dyn Iterator<Item = Entry>> = match file.extension() {
+    Ok(match file.extension() {
         Some(ending) if ending.eq_ignore_ascii_case("csv") => Box::new(table(read)?),
         _ => Box::new((1u64..).zip(read.lines()).map(|(number, line)| {
             let entry = line.map_err(|error| error.to_string()).and_then(|line| parse(&line));
             entry.map_err(|reason| format!("line {number}: {reason}"))
         })),
-    };
-    let entries = entries.map(|entry| {
-        let message = |reason| format!("{}: {reason}", file.display());
-        entry.map_err(|reason| Failure::Refused { message: message(reason) })
-    });
-    // After an error no new write begins.
-    let is_stopped = Cell::new(false);
-    let entries = entries.take_while(|_| !is_stopped.get());
-    let mut writes = iter(entries)
-        .map(|line| async move {
-            match line? {
-                Some((key, value)) => write(client, key, value, *if_absent).await.map(Some),
-                None => Ok::<_, Failure>(None),
-            }
-        })
-        .buffer_unordered(IN_FLIGHT);
-    let bar = ProgressBar::new_spinner().with_message("keys");
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {human_pos} {msg}, {per_sec}") {
-        bar.set_style(style);
-    }
-    let (mut written, mut kept, mut failed) = (0u64, 0u64, None);
-    while let Some(is_written) = writes.next().await {
-        bar.inc(1);
-        match is_written {
-            Ok(Some(true)) => written += 1,
-            Ok(Some(false)) => kept += 1,
-            Ok(None) => {}
-            Err(failure) => {
-                is_stopped.set(true);
-                failed.get_or_insert(failure);
-            }
-        }
-    }
-    bar.finish_and_clear();
-    if let Some(failure) = failed {
-        eprintln!("aspen: {written} keys were written, some perhaps of later lines; the error:");
-        return Err(failure);
-    }
-    let text = match if_absent {
-        true => format!("{written} keys written, {kept} existed"),
-        false => format!("{written} keys written"),
-    };
-    tell(*json, &text, &json!({ "written": written, "existed": kept }))
+    })
 }
 
 fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
@@ -159,14 +213,26 @@ fn bytes(json: &Json) -> Option<Vec<u8>> {
     }
 }
 
-/// Writes a key. Returns false if it existed and was to stay.
-async fn write(client: &Client, key: Key, value: Value, if_absent: bool) -> Result<bool, Failure> {
-    let absent = if_absent.then(|| Expected::key(key.clone(), Expectation::Absent));
-    let then = vec![WriteOp::set(key, value).into()];
-    let transact = Transact { reads: absent.into_iter().collect(), then, ..Transact::default() };
-    match client.write(transact).await {
-        Ok(_) => Ok(true),
-        Err(WriteError::Conflict { .. }) if if_absent => Ok(false),
-        Err(error) => Err(error.into()),
+/// Writes keys of one shard. Returns the number of keys that were written.
+async fn write(
+    client: &Client,
+    mut keys: BTreeMap<Key, Value>,
+    if_absent: bool,
+) -> Result<u64, WriteError> {
+    while !keys.is_empty() {
+        let absent = keys
+            .keys()
+            .filter(|_| if_absent)
+            .map(|key| Expected::key(key.clone(), Expectation::Absent));
+        let sets = keys.iter().map(|(key, value)| WriteOp::set(key.clone(), value.clone()));
+        match client.write(Transact { reads: absent.collect(), ..Transact::writes(sets) }).await {
+            Ok(_) => break,
+            // A conflict names at least one key that exists.
+            Err(WriteError::Conflict { conflicts, .. }) => {
+                conflicts.iter().for_each(|it| drop(keys.remove(&it.key)))
+            }
+            Err(error) => return Err(error),
+        }
     }
+    Ok(keys.len() as u64)
 }

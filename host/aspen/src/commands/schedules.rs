@@ -109,7 +109,8 @@ fn row(name: &Name, schedule: &aspen_client::Schedule) -> String {
         format!(", last {ended}{why} {}", print_time(last.time))
     });
     let args = vals(&call.args);
-    let (due, last) = (print_time(*due), last.unwrap_or_default());
+    let due = if schedule.is_paused() { "after `aspen unpause`".into() } else { print_time(*due) };
+    let last = last.unwrap_or_default();
     format!(
         "{name}: {component} {function}({args}) at {key}, {every}, next {due}, {runs} runs{last}"
     )
@@ -126,7 +127,8 @@ fn ended(last: &LastRun) -> (&'static str, Option<String>) {
 }
 
 fn schedule_json(name: &Name, schedule: &aspen_client::Schedule) -> Json {
-    let aspen_client::Schedule { call, caller, due, every_ms, runs, last } = schedule;
+    let aspen_client::Schedule { call, caller, due, every_ms, runs, last } =
+        schedule.clone().with_pause(false);
     let last = last.as_ref().map(|last| {
         let (ended, why) = ended(last);
         json!({ "time_ms": last.time.get(), "ended": ended, "why": why })
@@ -136,6 +138,7 @@ fn schedule_json(name: &Name, schedule: &aspen_client::Schedule) -> Json {
         "function": call.function, "args": vals(&call.args),
         "key": bytes_json(call.key.as_bytes()), "caller": caller.to_string(),
         "due_ms": due.get(), "every_ms": every_ms, "runs": runs, "last": last,
+        "paused": schedule.is_paused(),
     })
 }
 

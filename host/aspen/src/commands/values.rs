@@ -63,8 +63,14 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 
 /// Reads a number of bytes a second, at least 64 KiB: fewer would be as good as none.
 pub fn rate(text: &str) -> Result<u64, String> {
+    if text == "max" {
+        return Ok(u64::MAX);
+    }
     let is_enough = |rate: &u64| *rate >= 64 << 10;
-    bytes(text).ok().filter(is_enough).ok_or_else(|| "expected 64KiB or more, such as 16MiB".into())
+    bytes(text)
+        .ok()
+        .filter(is_enough)
+        .ok_or_else(|| "expected 64KiB or more, such as 16MiB, or max".into())
 }
 
 /// Reads the time between two runs of something.

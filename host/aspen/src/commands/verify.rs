@@ -10,14 +10,16 @@
 //! A line for each hash that replicas of a shard have. Problems and their remedies follow on standard
 //! error. A difference or a damaged replica counts more than a replica that could not be asked.
 
-use aspen_client::{Client, ReplicaVerification, ShardVerification, VerificationError};
-use aspen_core::ids::{NodeId, ShardId};
+use aspen_client::{Client, KeyRange, ReplicaVerification, ShardVerification, VerificationError};
+use aspen_core::ids::{NodeId, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
-use crate::commands::values::shard_number;
+use crate::backup::RecordsHash;
+use crate::commands::backup_bar::Bar;
+use crate::commands::values::{past, shard_number};
 use crate::failure::Failure;
 use crate::print::{say, size};
 
@@ -27,6 +29,12 @@ pub struct Verify {
     /// Verify this shard only [default: all, one after the other]
     #[arg(value_parser = shard_number)]
     pub shard: Option<u16>,
+    /// Print the hash of all records instead, as `backup`, `backup check` and `restore` print it. Reads every record.
+    #[arg(long, conflicts_with = "shard")]
+    pub records: bool,
+    /// The moment of the records: 5m (so long ago) or 2030-01-31T08:00:00.250Z [default: now]
+    #[arg(long, value_name = "TIME", value_parser = past, requires = "records")]
+    pub at: Option<u64>,
     /// Print every replica's hash as JSON.
     #[arg(long)]
     pub json: bool,
@@ -37,6 +45,9 @@ const DIGITS: usize = 16;
 
 /// Verifies one shard, or all.
 pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
+    if options.records {
+        return records(client, options).await;
+    }
     let shards = client.cluster().await?.shards;
     let router = ShardRouter::new(shards)
         .map_err(|error| Failure::Refused { message: error.to_string() })?;
@@ -74,6 +85,17 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
         say(&json!(all.iter().map(to_json).collect::<Vec<_>>()).to_string())?;
     }
     judge(&all)
+}
+
+/// Prints the records hash.
+async fn records(client: &Client, options: &Verify) -> Result<(), Failure> {
+    let bar = Bar::new("read");
+    let time = match options.at {
+        Some(at) => Timestamp::new(at),
+        None => client.mark(KeyRange::all()).await?.time,
+    };
+    let hash = RecordsHash::of_cluster(client, Some(time), |size| bar.add(size)).await?;
+    bar.end("read", options.json, bar.done(), Some(hash), &[(time, time)])
 }
 
 /// Returns a failure if a replica differs, is damaged, or could not be asked.

@@ -35,7 +35,11 @@ async fn process_cluster_of_an_earlier_build_is_upgraded_under_load() {
             assert!(put.status.success(), "{put:?}");
         }
         // What a node of the earlier build would not keep to does not begin before all nodes are new.
-        for newer in [["access", "role", "release", "sign:shop"], ["quota", "q/*", "--keys", "9"]] {
+        for newer in [
+            ["access", "role", "release", "sign:shop"],
+            ["quota", "q/*", "--keys", "9"],
+            ["access", "budget", "q/*", "9"],
+        ] {
             let done = nodes.command(new, &newer);
             assert_eq!(done.status.success(), step == steps.len(), "{done:?}");
         }

@@ -89,13 +89,13 @@ fn process_backup_brings_everything_back() {
 
     // With another number of shards everything but the revisions and leases is the same.
     let other = at("other");
-    let _server = restored(&backup, &other, &["--shards", "5", "--without-schedules"]);
+    let _server = restored(&backup, &other, &["--shards", "5", "--paused"]);
     ok(&other, &["put", "k1", "after"]);
     let values = |dir: &Path| ok(dir, &["scan", "--limit", "0"]);
     assert_eq!(values(&other), values(&same));
     assert!(ok(&other, &["get", "k2", "--json"]).contains(r#""version":2"#));
     assert!(ok(&other, &["get", "held", "--json"]).contains(r#""lease":""#));
-    assert!(!ok(&other, &["schedules"]).contains("later"));
+    assert!(ok(&other, &["schedules"]).contains("next after `aspen unpause`"));
     ok(&other, &["verify"]);
 }
 
@@ -184,9 +184,11 @@ fn process_backup_that_is_damaged_is_named_and_makes_no_cluster() {
 #[test]
 fn process_import_writes_what_scan_printed() {
     let (node, other) = (Node::start(3), Node::start(1));
-    for number in 0..300 {
-        node.ok(&["put", &format!("k{number}"), &format!("v{number}\n\t\"")]);
-    }
+    node.with_client(async |client| {
+        for number in 0..300 {
+            client.put(format!("k{number}"), format!("v{number}\n\t\"")).await.unwrap();
+        }
+    });
     node.ok(&["put", r"\xff\x00", "bytes"]);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("keys.json");
@@ -319,14 +321,32 @@ fn process_backup_that_was_killed_goes_on_as_of_the_same_moment() {
     assert!(told.starts_with("good: 10000 keys, "), "{told}");
 
     let data = folder.path().join("node");
-    let mut command = aspen(&data);
-    command.args(["restore", path(&backup), "--data", path(&data)]).stderr(Stdio::piped());
-    let mut restoring = command.spawn().unwrap();
-    while !data.join("log.redb").exists() {
-        std::thread::sleep(Duration::from_millis(1));
+    // A restore is killed whenever its log is larger than the time before.
+    let log_bytes = || std::fs::metadata(data.join("log.redb")).map_or(0, |log| log.len());
+    for _ in 0..3 {
+        let mut command = aspen(&data);
+        command.args(["restore", path(&backup), "--data", path(&data)]).stderr(Stdio::piped());
+        let (before, mut restoring) = (log_bytes(), command.spawn().unwrap());
+        while log_bytes() <= before && restoring.try_wait().unwrap().is_none() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        restoring.kill().unwrap();
+        restoring.wait().unwrap();
+        match Server::try_start(&["node", "--data", path(&data)]) {
+            Err(errors) => assert!(errors.contains("run `aspen restore` again"), "{errors}"),
+            Ok(server) => {
+                assert!(before > 0 && ok(&data, &["verify", "--records"]).contains(" 10000 keys"));
+                server.kill();
+                std::fs::remove_dir_all(&data).unwrap();
+                std::fs::create_dir(&data).unwrap();
+            }
+        }
     }
-    restoring.kill().unwrap();
-    restoring.wait().unwrap();
-    let started = Server::try_start(&["node", "--data", path(&data)]).err().unwrap();
-    assert!(started.contains("run `aspen restore` again"), "{started}");
+    std::fs::write(data.join("letter"), "dear").unwrap();
+    let server = restored(&backup, &data, &[]);
+    assert!(ok(&data, &["verify", "--records"]).starts_with("read: 10000 keys, "));
+    assert!(data.join("letter").exists());
+    server.kill();
+    let (code, _, errors) = run(&data, &["restore", path(&backup), "--data", path(&data)]);
+    assert!(code == 1 && data.join("log.redb").exists(), "a complete node stays: {errors}");
 }

@@ -137,6 +137,14 @@ fn process_backup_that_is_followed_has_every_moment() {
     assert!(checked.contains("as of every moment from "), "{checked}");
     for (number, (time, then)) in moments.iter().enumerate() {
         assert_eq!(&read_by_python(&[path(&backup), &time.get().to_string()]), then, "{number}");
+        let at = format!("--at {} --json", text(*time));
+        let hash = |line: String| {
+            node.does(&line).parse::<Json>().unwrap()["hash"].as_str().unwrap().to_string()
+        };
+        assert_eq!(
+            hash(format!("backup check {} {at}", path(&backup))),
+            hash(format!("verify --records {at}"))
+        );
         let _server = restored(&backup, &data(number), &["--to", &text(*time)]);
         let (found, then) = (records(&data(number)), then.clone());
         assert_eq!(lasting(&found), lasting(&then), "moment {number}");
@@ -171,6 +179,33 @@ fn process_backup_that_is_followed_has_what_lived_for_a_moment() {
     assert_eq!(ok(&data, &["get", "deleted"]), "x");
     let (code, _, errors) = run(&data, &["get", "ended"]);
     assert!(code != 0 && errors.contains("not found"), "{errors}");
+}
+
+/// The list of schedules at the end of the segment lacks one that has run.
+#[test]
+fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() {
+    let node = Node::start(1);
+    let (bank, backup) = (node.file("bank.wasm"), node.file("all"));
+    std::fs::write(&bank, component("bank")).unwrap();
+    node.does(&format!("upload {bank} --name bank"));
+    // Until a segment has the schedule before it is due.
+    let due = (1..).find_map(|seconds| {
+        let made = node.does(&format!(
+            "schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
+        ));
+        let due = made.parse::<Json>().unwrap()["due_ms"].as_u64().unwrap();
+        let follower = Follower::start(&node, Path::new(&backup), &["--whole-every", "100ms"]);
+        follower.whole();
+        follower.until(moment(&node).0);
+        drop(follower);
+        (moment(&node).0.get() + 1 < due).then_some(due)
+    });
+    while node.does("schedules").contains("opening") {}
+    Follower::start(&node, Path::new(&backup), &[]).until(moment(&node).0);
+    let at =
+        |time| Node::restore(&format!("{backup} --paused --to {}", text(Timestamp::new(time))));
+    assert!(at(due.unwrap() - 1).does("schedules").contains("opening"));
+    assert!(!Node::restore(&format!("{backup} --paused")).does("schedules").contains("opening"));
 }
 
 fn refused(folder: &Path, args: &[&str], reason: &str) {

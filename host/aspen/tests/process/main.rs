@@ -25,6 +25,7 @@ mod metrics;
 mod operate;
 mod placement;
 mod python;
+mod restore;
 mod rights;
 mod server;
 mod service;

@@ -1,8 +1,10 @@
-//! Quotas, signed components, invitations, the audit log, and principals inside of functions.
+//! Quotas, budgets of prefixes, signed components, invitations, the audit log, and principals inside of functions.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use aspen_client::{AUDIT_PREFIX, ConsumerOptions, KeyRange, ScanOptions, WatchFrom};
 use aspen_tests::guests;
 use serde_json::{Value as Json, json};
 
@@ -231,4 +233,109 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     let denials = events("denial").into_iter();
     let denials = denials.filter(|it| it["by"] == "ada" && it["what"] == "lacks write:a");
     assert_eq!(denials.map(|it| it["count"].as_u64().unwrap()).sum::<u64>(), 3);
+}
+
+#[test]
+fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
+    let node = Node::start(2);
+    node.does("access role all read write backup observe");
+    let ada = node.does("access add ada --role all");
+    for line in ["scan _aspen/audit/", "watch _aspen/audit/"] {
+        assert!(with(&ada, line).2.contains("permission admin"), "{line}");
+    }
+    for line in ["delete --prefix KEY", "put KEY forged", "get KEY", "versions KEY", "export KEY"] {
+        node.fails(&line.replace("KEY", "_aspen/audit/change/0"), 1, "only a plain scan or watch");
+    }
+    let scanned = node.does("scan _aspen/audit/change/");
+    assert!(
+        scanned.lines().count() == 2 && scanned.contains("principal ada, roles all"),
+        "{scanned}"
+    );
+    node.with_client(async |client| {
+        let all = || KeyRange::prefix(AUDIT_PREFIX);
+        let one = ScanOptions { limit: 1, ..ScanOptions::default() };
+        let first = client.scan_page(all(), one).await.unwrap();
+        let second = client.scan_on(&first.next.unwrap(), one).await.unwrap();
+        let keys = first.items.iter().chain(&second.items).map(|item| item.key.to_string());
+        assert!(keys.eq([1, 2].map(|number| format!("_aspen/audit/change/{number:020}"))));
+
+        let options = ConsumerOptions { from: WatchFrom::Start, ..Default::default() };
+        let mut keeper = client.consumer("keeper", all(), options).unwrap();
+        assert_eq!(keeper.next().await.unwrap().changes[0].key, first.items[0].key);
+        keeper.commit(client.transaction()).await.unwrap();
+
+        let mut watch = client.watch(all(), Default::default()).await.unwrap();
+        assert_eq!(with(&ada, "unschedule x --key k").0, 1);
+        let (key, event) = loop {
+            let change = watch.next().await.unwrap().changes.pop().unwrap();
+            let event: Json =
+                serde_json::from_slice(change.after.unwrap().value.unwrap().as_bytes()).unwrap();
+            if event["what"] == "lacks deploy:x" {
+                break (change.key.to_string(), event);
+            }
+        };
+        assert!(key.starts_with("_aspen/audit/denial/0") && event["by"] == "ada", "{key} {event}");
+    });
+}
+
+#[test]
+fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
+    let node = Node::start(2);
+    node.does("access role all read write");
+    node.does("access role none read:other");
+    let (ada, eve) =
+        (node.does("access add ada --role all"), node.does("access add eve --role none"));
+    assert!(with(&ada, "access budget slow/* 1").2.contains("permission admin"));
+    node.fails("access budget slow/* 0", 2, "a number from 1");
+    node.does("access budget slow/* 1");
+    let node = node.crash();
+    assert!(with(&eve, "get slow/a").2.contains("access denied"));
+    // 256 units: the bucket is empty for minutes.
+    node.with_client(async |client| client.put("slow/a", vec![7; 1 << 20]).await.unwrap());
+    for line in ["get slow/b", "put slow/b 1", "scan slow/x", "watch slow/"] {
+        let (code, _, errors) = with(&ada, line);
+        assert!(code != 0 && errors.contains("ask again in"), "{line}: {errors}");
+    }
+    node.does(&format!(
+        "upload {} --name who",
+        write(&node, "who.wasm", wat::parse_str(WHO).unwrap())
+    ));
+    // The reach of a function decides, whatever key its caller names.
+    for (reach, key, counts) in [
+        ("slow/x*", "k", true),
+        ("other*", "slow/a", false),
+        ("s*", "slow/a", true),
+        ("s*", "s", false),
+        ("--everything", "slow/a", true),
+    ] {
+        node.does(&format!("access reach who {reach}"));
+        for verb in ["call", "query"] {
+            let (_, _, errors) = node.run(&[verb, "who", "run", "--key", key]);
+            assert_eq!(errors.contains("ask again in"), counts, "{reach} {key}: {errors}");
+        }
+    }
+    assert_eq!(with(&ada, "put slowly 1").0, 0);
+    node.does(&format!("backup {}", node.file("backup")));
+    assert!(node.does("access usage").contains("slow/*  budget 1: 1 requests, 257 units"));
+    assert!(node.does("audit").contains("budget slow/*: 1 units a second"));
+
+    // Each page is a second of this budget and more: a scan of one moment waits between its pages.
+    node.does("access budget slow/* any");
+    node.with_client(async |client| {
+        for key in ["slow/b", "slow/c"] {
+            client.put(key, vec![7; 1 << 20]).await.unwrap();
+        }
+        node.does("access budget slow/* 200");
+        let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+        assert_eq!(client.scan(KeyRange::prefix("slow/"), options).await.unwrap().len(), 3);
+        for number in 1..=256 {
+            let set = client
+                .set_budget(&format!("{number}/*").parse().unwrap(), Some(NonZeroU32::MIN))
+                .await;
+            assert_eq!(
+                set.is_err_and(|error| error.to_string().contains("limit is 256")),
+                number == 256
+            );
+        }
+    });
 }

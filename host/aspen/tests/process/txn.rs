@@ -4,6 +4,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use aspen_client::Client;
+
 use crate::server::{Server, aspen, path, run, told};
 
 /// A cluster of one node with one shard in a folder of its own; gone with it.
@@ -26,6 +28,30 @@ impl Node {
             path(&dir),
         ]);
         Node { dir, _server: server, _folder: folder }
+    }
+
+    /// Restores a backup with these further words, and starts its node.
+    pub fn restore(words: &str) -> Node {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().join("node");
+        let done = aspen(&dir)
+            .args(["restore", "--data", path(&dir)])
+            .args(words.split(' '))
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{done:?}");
+        Node { _server: Server::start(&["node", "--data", path(&dir)]), dir, _folder: folder }
+    }
+
+    /// Does some work with a client in this process.
+    pub fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
+        let ticket = std::fs::read_to_string(self.dir.join("ticket")).unwrap();
+        tokio_real::runtime::Runtime::new().unwrap().block_on(async {
+            let client = Client::connect(&ticket).await.unwrap();
+            let result = work(&client).await;
+            client.close().await;
+            result
+        })
     }
 
     /// Kills the node as `kill -9` does, and starts it again.

@@ -1,13 +1,15 @@
-//! The access list: which clients may do what. Also signatures and the audit log.
+//! The access list: which clients may do what. Also budgets of prefixes, signatures and the audit log.
 //!
 //! Promises that a change which was answered is in force on every node that serves clients. Leaves out the rules
 //! (`aspen_core::access`).
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::{ClientUsage, Request, Response};
+use aspen_core::key::Pattern;
+use aspen_core::protocol::{BudgetUsage, ClientUsage, Request, Response};
 use aspen_net::PeerAddr;
 
 use crate::arguments::to_name;
@@ -34,6 +36,26 @@ impl Client {
             _ => None,
         };
         self.ask_every_node(&Request::Usage, usage).await
+    }
+
+    /// Bounds the units of work that each node does in a second for the keys of a prefix; `None` removes the bound. A
+    /// request is a unit, and so are 4 KiB in either direction and a million fuel.
+    pub async fn set_budget(
+        &self,
+        prefix: &Pattern,
+        units: Option<NonZeroU32>,
+    ) -> Result<(), RequestError> {
+        let request = Request::SetBudget { prefix: prefix.to_prefix(), units };
+        self.link().ask_any_at_length(Duration::ZERO, &request).await.map(drop)
+    }
+
+    /// Returns the budgets of prefixes with their use on every node; `Err` for nodes that do not answer.
+    pub async fn budgets(&self) -> Vec<(PeerAddr, Result<Vec<BudgetUsage>, RequestError>)> {
+        let budgets = |response| match response {
+            Response::Budgets(budgets) => Some(budgets),
+            _ => None,
+        };
+        self.ask_every_node(&Request::Budgets, budgets).await
     }
 
     /// Returns the next events of a kind from the audit log, up to 1,000: those with a higher number than `after`.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{ClusterInfo, Request, Response};
+use aspen_core::protocol::{ClusterInfo, ErrorReply, PROTOCOL_VERSION, Request, Response};
 use aspen_net::PeerAddr;
 use snafu::OptionExt;
 use tokio::time::sleep;
@@ -22,8 +22,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 impl Client {
     /// Lets the node at `address` in, and returns its id. Shards with too few replicas get one there.
     pub async fn add_node(&self, address: &PeerAddr) -> Result<NodeId, RequestError> {
-        let change = PlacementChange::AddNode { address: address.to_string() };
-        self.place(change).await?.context(ProtocolSnafu)
+        let address = address.to_string();
+        let join = Request::Join { address: address.clone(), version: PROTOCOL_VERSION };
+        let added = match self.change_map(&join).await {
+            // The leader runs an older program.
+            Err(RequestError::Refused { refused: ErrorReply::Malformed { .. } }) => {
+                self.place(PlacementChange::AddNode { address }).await
+            }
+            added => added,
+        };
+        added?.context(ProtocolSnafu)
     }
 
     /// Moves the replicas of a node to other nodes, as far as others can take them, and then removes the
@@ -71,7 +79,11 @@ impl Client {
     }
 
     async fn place(&self, change: PlacementChange) -> Result<Option<NodeId>, RequestError> {
-        match self.ask(ShardId::SYSTEM, &Request::Place(change)).await? {
+        self.change_map(&Request::Place(change)).await
+    }
+
+    async fn change_map(&self, request: &Request) -> Result<Option<NodeId>, RequestError> {
+        match self.ask(ShardId::SYSTEM, request).await? {
             Response::Placed { epoch, node } => {
                 self.link().must_know(epoch);
                 Ok(node)

@@ -14,6 +14,7 @@
 //! # Ok(()) }
 //! ```
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_core::function::Call;
@@ -77,6 +78,17 @@ impl Client {
             Outcome::Unscheduled { existed } => Ok(existed),
             _ => Err(RequestError::Protocol.into()),
         }
+    }
+
+    /// Lets the schedules run that a restore has paused, and returns their names. Missed runs count as one.
+    pub async fn unpause_schedules(&self) -> Result<Vec<Name>, WriteError> {
+        let mut paused = self.schedules().await?;
+        paused.retain(|(_, schedule)| schedule.is_paused());
+        let shards = paused.iter().map(|(_, it)| self.router().shard(it.call.key.as_bytes()));
+        for shard in shards.collect::<BTreeSet<_>>() {
+            self.must_propose(shard, &Command::Unpause).await?;
+        }
+        Ok(paused.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Returns the schedules of all shards, in order of names; linearizable shard by shard.

@@ -14,6 +14,7 @@ use futures::future::try_join_all;
 use snafu::{OptionExt, ensure};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::*;
@@ -132,13 +133,19 @@ impl Holder {
     pub async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, RequestError> {
         let shard = scan.shard;
         let request = Request::Scan(ScanRequest { view: Some(self.view), ..scan });
-        let mut asked_before = false;
+        let (mut asked_before, begun) = (false, Instant::now());
         loop {
             match client.link().ask_node(&self.node, &request).await {
                 Ok(Response::Page(page)) => return Ok(page),
                 Ok(_) => return ProtocolSnafu.fail(),
                 Err(RequestError::Refused { refused: ErrorReply::ViewLost }) => {
                     return ViewLostSnafu { shard }.fail();
+                }
+                Err(RequestError::Refused { refused: ErrorReply::OverBudget { wait_ms } })
+                    if begun.elapsed() + Duration::from_millis(wait_ms) < client.link().limit() =>
+                {
+                    tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+                    continue;
                 }
                 Err(RequestError::Unreachable { .. }) if asked_before => {
                     return ViewLostSnafu { shard }.fail();

@@ -42,6 +42,11 @@ impl Client {
 }
 
 impl Mark {
+    /// Returns the number of commits that the shards of the range have had.
+    pub fn commits(&self) -> u64 {
+        self.revisions.iter().map(|(_, revision)| revision.get()).sum()
+    }
+
     /// Returns whether the mark needs no later revision of this shard than the one that was told.
     pub(super) fn is_reached(&self, shard: ShardId, told: Revision) -> bool {
         self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= told)

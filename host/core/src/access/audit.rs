@@ -5,6 +5,17 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, Timestamp};
+use crate::key::KeyRange;
+
+/// The prefix under which scans and watches show the audit log: `_aspen/audit/KIND/NUMBER`, with an event as JSON.
+pub const AUDIT_PREFIX: &str = "_aspen/audit/";
+
+/// Returns true if a range lies inside of [`AUDIT_PREFIX`]. A wider range has no events.
+pub fn is_audit_range(range: &KeyRange) -> bool {
+    range.start.starts_with(AUDIT_PREFIX.as_bytes())
+        && range.end.as_ref().is_some_and(|end| range.start <= *end)
+        && range.end <= KeyRange::prefix(AUDIT_PREFIX).end
+}
 
 /// A kind of events. Each kind has its own numbers and retention, so a flood of one kind displaces no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

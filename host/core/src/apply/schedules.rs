@@ -44,6 +44,17 @@ pub fn unschedule<S: State>(state: &mut S, name: &Name) -> Outcome {
     Outcome::Unscheduled { existed: state.resident_mut().schedules.remove(name) }
 }
 
+/// Lets the paused schedules run.
+pub fn unpause<S: State>(state: &mut S) -> Outcome {
+    let schedules = &mut state.resident_mut().schedules;
+    let paused = schedules.iter().filter(|(_, schedule)| schedule.is_paused());
+    for (name, schedule) in paused.map(|(name, it)| (name.clone(), it.clone())).collect::<Vec<_>>()
+    {
+        schedules.set(name, schedule.with_pause(false));
+    }
+    Outcome::Ticked
+}
+
 /// Runs the schedule that is due first.
 pub fn tick<S: State>(
     state: &mut S,

@@ -115,13 +115,15 @@ pub enum Command {
         /// The limit of all shards together; `None` removes the quota.
         limit: Option<QuotaLimit>,
     },
+    /// Lets the schedules run that a restore has paused. Needs protocol version 3.
+    Unpause,
 }
 
 impl Command {
     /// True if a client may ask for the command.
     pub fn is_for_clients(&self) -> bool {
         match self {
-            Command::OpenSession | Command::Transact(_) => true,
+            Command::OpenSession | Command::Transact(_) | Command::Unpause => true,
             Command::Call(_) | Command::Upload(_) | Command::SetQuota { .. } => true,
             Command::UploadPart(_) | Command::FinishUpload { .. } => true,
             Command::Point { .. } | Command::RemoveName { .. } | Command::Canary { .. } => true,
@@ -172,6 +174,7 @@ impl fmt::Display for Command {
             Command::Resume { .. } => "go on after a gap without service",
             Command::Retain(_) => "change the retention of changes",
             Command::SetQuota { .. } => "set or remove a quota",
+            Command::Unpause => "let paused schedules run",
             Command::Restore(_) => "restore a part of a backup",
         })
     }

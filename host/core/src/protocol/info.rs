@@ -8,7 +8,7 @@ use crate::ids::{
     Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, ProfileId, Revision, ShardId,
     Timestamp, ViewId,
 };
-use crate::key::Key;
+use crate::key::{Key, Pattern};
 use crate::placement::Placement;
 use crate::state::LeaseImage;
 
@@ -145,6 +145,18 @@ pub struct ComponentPart {
     /// Bytes of the whole.
     pub total: u64,
     pub bytes: Bytes,
+}
+
+/// The budget of a prefix and its use on one node, since the node started or the budget changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BudgetUsage {
+    pub prefix: Pattern,
+    /// Units of work in a second: see [`crate::access::Principal::budget`].
+    pub budget: u32,
+    pub requests: u64,
+    pub units: u64,
+    /// Requests that came when the budget was used up.
+    pub over_budget: u64,
 }
 
 /// The use that a client has made of one node, since the node started or the client's permissions changed.

@@ -2,6 +2,8 @@
 //!
 //! Serialized like `command.rs`. Leaves out Raft's own messages (`aspen-node`).
 
+use std::num::NonZeroU32;
+
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessChange, AuditKind, Signature};
@@ -10,10 +12,13 @@ use crate::ids::{
     ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision, ShardId,
     Timestamp, ViewId,
 };
-use crate::key::{Key, KeyRange};
+use crate::key::{Key, KeyRange, Pattern};
 use crate::placement::PlacementChange;
 use crate::protocol::command::Command;
 use crate::transaction::{Read, Transact};
+
+/// The newest version of the protocol that this program knows. `aspen-node` lists the versions.
+pub const PROTOCOL_VERSION: u32 = 3;
 
 /// A request to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +152,13 @@ pub enum Request {
     Audit { kind: AuditKind, after: u64 },
     /// Get further figures of this node.
     Activity,
+    /// Add a node, whose program knows the protocol up to `version`. Answered as `Place`. Programs before version 3 ask
+    /// with `Place`.
+    Join { address: String, version: u32 },
+    /// Bound the units of work that each node does in a second for the keys of a prefix; `None` removes the bound. Any node.
+    SetBudget { prefix: Pattern, units: Option<NonZeroU32> },
+    /// Get the budgets of prefixes, with their use on this node.
+    Budgets,
 }
 
 /// A moment in the past of a shard.

@@ -13,8 +13,8 @@ use crate::function::{CallNote, FunctionStatistics, Manifest};
 use crate::ids::{LogIndex, Name, NodeId, Revision, TxnId, Version};
 use crate::key::Key;
 use crate::protocol::info::{
-    ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo, LeasePage,
-    NodeStatus, ViewInfo,
+    BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo,
+    LeasePage, NodeStatus, ViewInfo,
 };
 use crate::protocol::metrics::{NodeActivity, NodeMetrics};
 use crate::protocol::outcome::Outcome;
@@ -115,6 +115,8 @@ pub enum Response {
     Audit(Vec<(u64, AuditEvent)>),
     /// To `Activity`.
     Activity(Box<NodeActivity>),
+    /// To `SetBudget` and `Budgets`: in order of prefixes.
+    Budgets(Vec<BudgetUsage>),
 }
 
 /// A call of the past that was made again, without effect.
@@ -199,7 +201,7 @@ pub enum ErrorReply {
     },
     /// The client lacks this permission.
     Denied { needs: Permission },
-    /// The client has asked for more than its budget allows. Ask again after this time.
+    /// The client has asked for more than its budget allows, or that of a prefix. Ask again after this time.
     OverBudget { wait_ms: u64 },
     /// The client has no permission any more.
     NoPermission,
@@ -262,7 +264,10 @@ impl fmt::Display for ErrorReply {
                 write!(f, "this ticket has let a node in already: `aspen access invite` makes one")
             }
             Self::OverBudget { wait_ms } => {
-                write!(f, "this client has used its budget: ask again in {wait_ms} ms")
+                write!(
+                    f,
+                    "this client has used its budget, or that of these keys: ask again in {wait_ms} ms"
+                )
             }
             Self::QueryWrites { key } => {
                 write!(f, "the function writes {key}, which a query may not: call it instead")

@@ -30,6 +30,11 @@ impl WatchToken {
         Self { cluster, range, told }
     }
 
+    /// Returns the id of the cluster whose changes the token is about.
+    pub fn cluster(&self) -> u128 {
+        self.cluster
+    }
+
     /// Returns the range, and the revision of each shard, if the token is of this cluster.
     pub fn open(self, cluster: u128) -> Result<(KeyRange, Vec<(ShardId, Revision)>), TokenError> {
         ensure!(self.cluster == cluster, OtherClusterSnafu { of: self.cluster });

@@ -22,6 +22,9 @@ use crate::ids::{Caller, Name, Timestamp};
 use crate::limits::{NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX};
 use crate::refusal::Refusal;
 
+/// A paused schedule is due so many milliseconds later: no entry time reaches that.
+const PAUSE_MS: u64 = 1 << 62;
+
 /// A new schedule, as a client asks for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSchedule {
@@ -88,6 +91,21 @@ pub struct LastRun {
 }
 
 impl Schedule {
+    /// Returns true if the schedule waits for [`crate::protocol::Command::Unpause`].
+    pub fn is_paused(&self) -> bool {
+        self.due.get() / PAUSE_MS == 1
+    }
+
+    /// Returns the schedule paused, or not paused. The schedule keeps the time of its next run.
+    pub fn with_pause(self, is_paused: bool) -> Self {
+        let due = match (self.is_paused(), is_paused) {
+            (false, true) => self.due.after(PAUSE_MS),
+            (true, false) => Timestamp::new(self.due.get() - PAUSE_MS),
+            _ => self.due,
+        };
+        Self { due, ..self }
+    }
+
     /// Makes a schedule at entry time `now`.
     pub(crate) fn new(new: &NewSchedule, caller: Caller, now: Timestamp) -> Self {
         let due = match new.first {

@@ -6,7 +6,8 @@ use aspen_core::ids::{
     Caller, CallerPrincipal, ComponentHash, ComponentRef, Name, NodeId, ShardId, Timestamp,
 };
 use aspen_core::protocol::{
-    ClientUsage, Command, ErrorReply, Outcome, Request, RequestKind, RequestMetrics, Response,
+    BudgetUsage, ClientUsage, Command, ErrorReply, Outcome, Request, RequestKind, RequestMetrics,
+    Response,
 };
 use aspen_core::refusal::{QuotaUnit, Refusal};
 use aspen_core::state::{Amount, Quota, QuotaLimit};
@@ -110,4 +111,15 @@ fn quotas_signatures_and_audit_are_pinned() {
         ComponentRef::Hash(component).stamped(None, principal()),
         &format!("0104{key}016e01016e"),
     );
+}
+
+#[test]
+fn protocol_version_3_is_pinned() {
+    let prefix = || "a*".parse().unwrap();
+    check(Command::Unpause, "0118");
+    check(Request::Join { address: "a".into(), version: 3 }, "0127016103");
+    check(Request::SetBudget { prefix: prefix(), units: 300.try_into().ok() }, "012802612a01ac02");
+    check(Request::Budgets, "0129");
+    let used = BudgetUsage { prefix: prefix(), budget: 300, requests: 1, units: 2, over_budget: 3 };
+    check(Response::Budgets(vec![used]), "01230102612aac02010203");
 }

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::protocol::{Command, ErrorReply, Request};
-use aspen_core::transaction::Operation;
+use aspen_core::protocol::{ErrorReply, Request};
 use aspen_net::PeerId;
 use tokio::time::{Instant, timeout};
 
@@ -34,26 +33,8 @@ pub fn lasts(node: &NodeContext, client: &KnownClient) -> Result<(), ErrorReply>
 
 /// Returns true for a question about the node itself.
 pub fn is_about_node(request: &Request) -> bool {
-    use Request::{Activity, Cluster, Disk, Metrics, Status, Usage};
-    matches!(request, Cluster | Status | Disk | Usage | Metrics | Activity)
-}
-
-/// Fails while a client is over its budget. What keeps a client alive costs little and is always done.
-pub fn within_budget(client: &KnownClient, request: &Request) -> Result<(), ErrorReply> {
-    let keeps_alive = |operation: &Operation| matches!(operation, Operation::KeepAlive(_));
-    let is_free = match request {
-        Request::Cluster | Request::Write { command: Command::OpenSession, .. } => true,
-        Request::Write { command: Command::Transact(it), .. } => {
-            it.reads.is_empty() && it.operations().all(keeps_alive)
-        }
-        _ => false,
-    };
-    if is_free {
-        return Ok(());
-    }
-    let Some(wait) = client.must_wait() else { return Ok(()) };
-    let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
-    Err(ErrorReply::OverBudget { wait_ms })
+    use Request::{Activity, Budgets, Cluster, Disk, Metrics, Status, Usage};
+    matches!(request, Cluster | Status | Disk | Usage | Budgets | Metrics | Activity)
 }
 
 /// Fails unless this node's copy of the access list may be relied upon; renews the copy if need be.

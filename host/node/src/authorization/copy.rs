@@ -8,7 +8,7 @@ use std::sync::Weak;
 use aspen_core::access::ACCESS_KEY;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::authorization::mark;
+use crate::authorization::{budgets, mark};
 use crate::context::NodeContext;
 use crate::limits::{ACCESS_SETTLE_WAIT, SERVED_AGAIN};
 use crate::system::{self, SystemValue, stored};
@@ -24,6 +24,7 @@ pub fn begin(node: &NodeContext) {
 pub async fn follow(node: Weak<NodeContext>) {
     let look = |node: &NodeContext| {
         look_at_list(node);
+        budgets::look(node);
     };
     system::follow(node, look).await;
 }

@@ -21,7 +21,7 @@ pub fn stamp(node: &NodeContext, principal: Option<&CallerPrincipal>, request: &
         _ => return,
     };
     let reach = node.access().grants().read(|list| list.reach(call.component.name()?));
-    // Before the newest version no component can ask for the principal.
-    let principal = principal.filter(|_| protocol::is_newest(node)).cloned();
+    // Before that version no component can ask for the principal.
+    let principal = principal.filter(|_| protocol::has(node, protocol::PRINCIPALS)).cloned();
     call.component = call.component.stamped(reach, principal);
 }

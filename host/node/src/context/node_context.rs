@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::access::{Access, Members};
 use super::attempts::Attempts;
 use super::audit_queue::AuditQueue;
+use super::budgets::Budgets;
 use super::figures::RequestFigures;
 use super::opener::ReplicaOpener;
 use super::slot::ReplicaSlot;
@@ -46,7 +47,8 @@ pub struct NodeContext {
     stopping: AtomicBool,
     /// Calls are refused that use keys of another tag than that of their own key.
     checks_tags: AtomicBool,
-    has_newest_protocol: AtomicBool,
+    protocol: AtomicU32,
+    budgets: Budgets,
     audit_queue: Arc<AuditQueue>,
     tasks: NodeTasks,
 }
@@ -64,7 +66,8 @@ impl NodeContext {
             leaving: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             checks_tags: AtomicBool::new(false),
-            has_newest_protocol: AtomicBool::new(false),
+            protocol: AtomicU32::new(1),
+            budgets: Budgets::default(),
             audit_queue: Arc::default(),
             tasks: NodeTasks::default(),
             opener,
@@ -160,9 +163,14 @@ impl NodeContext {
         self.slots.values().filter_map(ReplicaSlot::replica)
     }
 
-    /// Returns the memory that the cluster has the newest version of the protocol: see `protocol.rs`.
-    pub fn has_newest_protocol(&self) -> &AtomicBool {
-        &self.has_newest_protocol
+    /// Returns the version of the protocol that the cluster has at least: see `protocol.rs`.
+    pub fn protocol(&self) -> &AtomicU32 {
+        &self.protocol
+    }
+
+    /// Returns this node's copy of the budgets of prefixes.
+    pub fn budgets(&self) -> &Budgets {
+        &self.budgets
     }
 
     /// Returns the events that are not in the audit log yet.

@@ -1,4 +1,4 @@
-//! The use that a client makes of this node, and the budget that bounds it.
+//! The use that a client or a prefix makes of this node, and the budget that bounds it.
 //!
 //! A token bucket: units flow in with time, up to those of a second, and each request takes what it has cost. The cost is known
 //! afterwards, so the bucket may go below zero, and a request of any size passes once. Promises that a client over its budget
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use aspen_core::access::Grant;
 use aspen_core::ids::{Caller, CallerPrincipal};
-use aspen_core::protocol::ClientUsage;
+use aspen_core::key::Pattern;
+use aspen_core::protocol::{BudgetUsage, ClientUsage};
 use tokio::time::Instant;
 
 /// Bytes of requests and answers that count as a unit.
@@ -23,6 +24,13 @@ pub struct KnownClient {
     pub grant: Grant,
     /// Empty before there is a list.
     pub principal: OnceLock<CallerPrincipal>,
+    pub meter: Meter,
+}
+
+/// Counts work, and bounds it.
+pub struct Meter {
+    /// Units a second; `None`: any number.
+    pub budget: Option<u32>,
     usage: Mutex<Usage>,
 }
 
@@ -39,12 +47,25 @@ struct Usage {
 impl KnownClient {
     /// Begins to count.
     pub fn new(grant: Grant) -> KnownClient {
-        KnownClient { grant, principal: OnceLock::new(), usage: Mutex::default() }
+        KnownClient { meter: Meter::new(grant.budget), grant, principal: OnceLock::new() }
     }
 
-    /// Returns the time until the client has a budget again, if it has none now, and counts the refusal.
+    /// Returns the counts.
+    pub fn counts(&self, key: Caller) -> ClientUsage {
+        let Usage { requests, units, denied, over_budget, .. } = *self.meter.usage();
+        ClientUsage { key, requests, units, denied, over_budget }
+    }
+}
+
+impl Meter {
+    /// Begins with a full bucket.
+    pub fn new(budget: Option<u32>) -> Meter {
+        Meter { budget, usage: Mutex::default() }
+    }
+
+    /// Returns the time until the bucket has units again, if it has none now, and counts the refusal.
     pub fn must_wait(&self) -> Option<Duration> {
-        let budget = f64::from(self.grant.budget?);
+        let budget = f64::from(self.budget?);
         let mut usage = self.usage();
         let units = usage.fill(budget);
         if units > 0.0 {
@@ -65,7 +86,7 @@ impl KnownClient {
         let mut usage = self.usage();
         usage.requests += 1;
         usage.units += units;
-        if let Some(budget) = self.grant.budget {
+        if let Some(budget) = self.budget {
             // What flowed in until now, at most a full bucket, is there before the cost.
             usage.fill(f64::from(budget));
         }
@@ -74,10 +95,16 @@ impl KnownClient {
         }
     }
 
-    /// Returns the counts.
-    pub fn counts(&self, key: Caller) -> ClientUsage {
-        let Usage { requests, units, denied, over_budget, .. } = *self.usage();
-        ClientUsage { key, requests, units, denied, over_budget }
+    /// Returns the counts, as those of a prefix.
+    pub fn counts(&self, prefix: Pattern) -> BudgetUsage {
+        let Usage { requests, units, over_budget, .. } = *self.usage();
+        BudgetUsage {
+            prefix,
+            budget: self.budget.unwrap_or(u32::MAX),
+            requests,
+            units,
+            over_budget,
+        }
     }
 
     fn usage(&self) -> std::sync::MutexGuard<'_, Usage> {
@@ -103,16 +130,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn client_over_its_budget_waits_until_its_costs_are_paid() {
         let client = KnownClient::new(Grant::admin().with_budget(Some(10)));
-        assert_eq!(client.must_wait(), None);
+        assert_eq!(client.meter.must_wait(), None);
         // A request of any size passes once.
-        client.note_request(4096 * 20, 4_000_000);
-        assert_eq!(client.must_wait(), Some(Duration::from_millis(1_600)));
+        client.meter.note_request(4096 * 20, 4_000_000);
+        assert_eq!(client.meter.must_wait(), Some(Duration::from_millis(1_600)));
         tokio::time::advance(Duration::from_millis(1_601)).await;
-        assert_eq!(client.must_wait(), None);
+        assert_eq!(client.meter.must_wait(), None);
         tokio::time::advance(Duration::from_secs(60)).await;
         // Nobody saves more than a second's units.
-        (0..10).for_each(|_| client.note_request(0, 0));
-        assert!(client.must_wait().is_some());
+        (0..10).for_each(|_| client.meter.note_request(0, 0));
+        assert!(client.meter.must_wait().is_some());
         let counts = client.counts(Caller::LOCAL);
         assert_eq!((counts.requests, counts.units, counts.over_budget), (11, 35, 2));
     }

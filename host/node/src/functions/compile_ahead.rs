@@ -41,8 +41,10 @@ pub async fn compile_everywhere(
     let component = ComponentHash::of(&bytes);
     let begun = Instant::now();
     check(node, bytes.clone()).await?;
-    if !protocol::is_newest(node) && aspen_functions::imports_newest_interface(&bytes) {
-        protocol::require_newest(node).await?;
+    if !protocol::has(node, protocol::PRINCIPALS)
+        && aspen_functions::imports_newest_interface(&bytes)
+    {
+        protocol::require(node, protocol::PRINCIPALS).await?;
     }
     // Another machine may have more to do.
     let wait = COMPILE_AHEAD_WAIT + begun.elapsed();

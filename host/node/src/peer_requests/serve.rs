@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::ShardId;
+use aspen_core::protocol::PROTOCOL_VERSION;
 use aspen_net::PeerId;
 use bytes::Bytes;
 use openraft::raft::AppendEntriesResponse;
@@ -21,7 +22,6 @@ use crate::peer::{
     ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage, ReadIndex, parse_address,
 };
 use crate::placement;
-use crate::protocol::PROTOCOL_VERSION;
 use crate::replica::Replica;
 
 /// Answers one message of `from`.

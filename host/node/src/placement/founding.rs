@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement};
+use aspen_core::protocol::PROTOCOL_VERSION;
 use aspen_store::Raft;
 use openraft::async_runtime::WatchReceiver;
 use snafu::ResultExt;
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::context::NodeContext;
 use crate::error::{NodeError, RaftSnafu};
 use crate::limits::{ASK_AGAIN, FIRST_ELECTION_WAIT, SERVED_AGAIN};
-use crate::protocol::{PROTOCOL_KEY, PROTOCOL_VERSION};
+use crate::protocol::PROTOCOL_KEY;
 use crate::replica::Replica;
 use crate::system::{update_with, write_of};
 

@@ -6,6 +6,7 @@
 use aspen_core::access::{AuditKind, Grant};
 use aspen_core::codec::decode;
 use aspen_core::ids::{Caller, ShardId};
+use aspen_core::placement::PlacementChange;
 use aspen_core::protocol::{ErrorReply, Outcome, Request, Response};
 use aspen_core::refusal::Refusal;
 use aspen_net::{Origin, PeerId};
@@ -20,6 +21,17 @@ pub fn invited(from: PeerId, grant: &Grant) -> Option<Caller> {
     (!grant.is_admin()).then(|| Caller::new(*from.as_bytes()))
 }
 
+/// Returns the change of the placement map that a request asks for, if it asks for one.
+fn placement_change(request: &Request) -> Option<PlacementChange> {
+    match request {
+        Request::Place(change) => Some(change.clone()),
+        Request::Join { address, .. } => {
+            Some(PlacementChange::AddNode { address: address.clone() })
+        }
+        _ => None,
+    }
+}
+
 /// Fails unless the change may be made now. `what` is the change in words.
 pub async fn before(
     node: &NodeContext,
@@ -28,19 +40,17 @@ pub async fn before(
     request: &Request,
     (kind, what): &(AuditKind, String),
 ) -> Result<(), ErrorReply> {
-    if protocol::needs_newest(request) {
-        protocol::require_newest(node).await?;
-    }
+    protocol::check(node, request).await?;
     // A node that only names the leader records nothing.
     match request {
         Request::Write { shard, command, .. } => {
             led(node, *shard)?;
             check_signature(node, command).await?;
         }
-        Request::Place(change) => {
+        _ if let Some(change) = placement_change(request) => {
             led(node, ShardId::SYSTEM)?;
             if let Some(by) = invited(from.id, grant) {
-                check_invitation(node, change, by).await?;
+                check_invitation(node, &change, by).await?;
             }
         }
         _ => {}

@@ -1,7 +1,7 @@
 //! One match over the requests of clients.
 //!
-//! Promises that a node which stops answers nothing but that it stops, that no client reaches
-//! the system group by naming its shard, and that no client does more than its permissions allow.
+//! Promises that a node which stops answers nothing but that it stops, that a client reaches
+//! nothing of the system group but its audit log, and that no client does more than its permissions allow.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use aspen_core::audited::change_of;
 use aspen_core::authorize::{authorize, shown};
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{Caller, Fuel, ShardId, Timestamp};
+use aspen_core::placement::PlacementChange;
 use aspen_core::protocol::{
     ChangesRequest, Command, ErrorReply, Outcome, Query, Request, RequestKind, Response,
     ScanRequest, Timed,
@@ -21,12 +22,13 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use crate::across;
-use crate::authorization::{self, audit};
-use crate::context::{KnownClient, NodeContext, led_and_ready};
+use crate::authorization::{self, audit, budgets};
+use crate::context::{KnownClient, Meter, NodeContext, led_and_ready};
 use crate::functions;
 use crate::placement;
 use crate::replica::{Replica, failed};
 use crate::requests::administration;
+use crate::requests::audit_range;
 use crate::requests::changes::changes;
 use crate::requests::lease::leases;
 use crate::requests::metrics::{activity, end_of, kind_of, metrics, note_conflicts};
@@ -46,13 +48,15 @@ use crate::views;
 struct Served {
     /// Held until the answer is made: see `context/grants.rs`.
     client: Option<Arc<KnownClient>>,
+    /// The meters of the prefixes that the request counts for.
+    prefixes: Vec<Arc<Meter>>,
     waits: Waits,
 }
 
 /// Answers one request of a client.
 pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Bytes {
     let (from, begun) = (origin.id, Instant::now());
-    let (shard, result, client) = match decode::<Timed<Request>>(&body) {
+    let (shard, result, Served { client, prefixes, .. }) = match decode::<Timed<Request>>(&body) {
         Ok(Timed { time, message: request }) => {
             let (shard, kind, mut served) =
                 (shard_of(&request), kind_of(&request), Served::default());
@@ -70,21 +74,24 @@ pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Byte
             {
                 SlowRequest { from, kind, shard, function }.log(took, &served.waits);
             }
-            (shard, result, served.client)
+            (shard, result, served)
         }
-        Err(error) => (None, Err(ErrorReply::Malformed { reason: error.to_string() }), None),
+        Err(error) => {
+            (None, Err(ErrorReply::Malformed { reason: error.to_string() }), Served::default())
+        }
     };
     if let Some(what) = result.as_ref().err().and_then(denial) {
         audit::note_refusal(node, AuditKind::Denial, origin, &what);
     }
     let fuel = client.as_ref().and_then(|_| fuel_of(&result)).unwrap_or_default();
     let message = with_present_addresses(node.access(), result.unwrap_or_else(Response::Error));
-    // Not before the time of anything that the answer tells.
-    let replica = shard.and_then(|shard| node.replica(shard));
+    // Not before the time of anything that the answer tells. The system group's time is no shard's.
+    let replica =
+        shard.filter(|shard| *shard != ShardId::SYSTEM).and_then(|shard| node.replica(shard));
     let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());
     let answer = encode(&Timed { time, message });
-    if let Some(client) = client {
-        client.note_request(body.len() + answer.len(), fuel.get());
+    for meter in client.iter().map(|client| &client.meter).chain(prefixes.iter().map(Arc::as_ref)) {
+        meter.note_request(body.len() + answer.len(), fuel.get());
     }
     answer
 }
@@ -133,15 +140,16 @@ async fn authorized(
     known?;
     let client = served.client.insert(authorization::allowed(node, from)?);
     let grant = &client.grant;
-    authorization::within_budget(client, &request)?;
+    budgets::check_client(client, &request)?;
     authorization::stamp(node, client.principal.get(), &mut request);
     authorize(grant, &request).map_err(|needs| {
-        client.note_denied();
+        client.meter.note_denied();
         ErrorReply::Denied { needs }
     })?;
     if let Some(shard) = shard_of(&request).filter(|_| !grant.is_admin()) {
         Box::pin(authorization::check_leases(node, grant, shard, &request)).await?;
     }
+    served.prefixes = budgets::check_prefixes(node, &request)?;
     let response = audited(node, origin, time, grant, request, &mut served.waits).await?;
     // The answer may have taken long, such as that of a watch, or the machine stood still.
     authorization::lasts(node, client)?;
@@ -160,12 +168,22 @@ async fn audited(
     request: Request,
     waits: &mut Waits,
 ) -> Result<Response, ErrorReply> {
-    must_answer(node, &request)?;
+    if node.is_stopping() {
+        return Err(ErrorReply::Unavailable { reason: "the node is stopping".into() });
+    }
+    if shard_of(&request) == Some(ShardId::SYSTEM) {
+        return Box::pin(audit_range::answer(node, request)).await;
+    }
+    audit_range::check_reserved(&request)?;
     let change = change_of(&request);
     if let Some(change) = &change {
         Box::pin(administration::before(node, from, grant, &request, change)).await?;
     }
-    let answer = answer(node, from.id, time, grant, request, waits).await;
+    follow(node, &request, time);
+    if let Some(shard) = kept_waiting_by_functions(&request) {
+        node.admission().note_other(shard);
+    }
+    let answer = answer(node, from.id, grant, request, waits).await;
     if let Some(change) = &change {
         Box::pin(administration::after(node, from, change, &answer)).await;
     }
@@ -175,16 +193,12 @@ async fn audited(
 async fn answer(
     node: &Arc<NodeContext>,
     from: PeerId,
-    time: Timestamp,
     grant: &Grant,
     request: Request,
     waits: &mut Waits,
 ) -> Result<Response, ErrorReply> {
-    follow(node, &request, time);
-    if let Some(shard) = kept_waiting_by_functions(&request) {
-        node.admission().note_other(shard);
-    }
-    let invited = || administration::invited(from, grant);
+    let place =
+        |change| Box::pin(placement::change(node, change, administration::invited(from, grant)));
     // A large future that is rarely needed is boxed: it would be in that of every request.
     match request {
         Request::Cluster | Request::Status | Request::Disk => about_node(node, &request),
@@ -207,7 +221,10 @@ async fn answer(
         Request::SwitchProfile { shard, profile } => {
             functions::switch_profile(node, shard, profile).await
         }
-        Request::Place(change) => Box::pin(placement::change(node, change, invited())).await,
+        Request::Place(change) => place(change).await,
+        Request::Join { address, .. } => place(PlacementChange::AddNode { address }).await,
+        Request::SetBudget { prefix, units } => Box::pin(budgets::set(node, &prefix, units)).await,
+        Request::Budgets => Ok(Response::Budgets(node.budgets().usage())),
         Request::Across { shard, request, transact } => {
             Box::pin(across::transact(node, from, shard, request, &transact)).await
         }
@@ -240,17 +257,6 @@ async fn answer(
         Request::Quotas { shard } => quotas(node, shard).await,
         Request::Verify { shard } => Box::pin(verify::begin(node, from, shard)).await,
         Request::Verified { shard, index } => verify::found(node, shard, index),
-    }
-}
-
-/// Fails if the node stops, or if the request names the system group.
-fn must_answer(node: &NodeContext, request: &Request) -> Result<(), ErrorReply> {
-    if node.is_stopping() {
-        return Err(ErrorReply::Unavailable { reason: "the node is stopping".into() });
-    }
-    match shard_of(request) {
-        Some(ShardId::SYSTEM) => Err(ErrorReply::NotFound { what: "shard".into() }),
-        _ => Ok(()),
     }
 }
 
@@ -323,6 +329,7 @@ fn shard_of(request: &Request) -> Option<ShardId> {
         Request::Quotas { shard } => Some(*shard),
         Request::CloseView { .. } | Request::AddSignature { .. } | Request::Audit { .. } => None,
         Request::Cluster | Request::Status | Request::Disk | Request::Place(_) => None,
+        Request::Join { .. } | Request::SetBudget { .. } | Request::Budgets => None,
         Request::Components | Request::Describe { .. } | Request::History { .. } => None,
         Request::Component { .. }
         | Request::Access

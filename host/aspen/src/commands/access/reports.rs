@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aspen_client::{Client, Permission, Principal};
 use aspen_core::access::{AccessEvent, AccessList};
 use aspen_core::ids::{Name, Timestamp};
-use aspen_core::protocol::ErrorReply;
+use aspen_core::protocol::{BudgetUsage, ErrorReply};
 use serde_json::{Value as Json, json};
 
 use crate::commands::connect::answers;
@@ -100,9 +100,11 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
             }),
         }
     }
+    let budgets = budgets(client).await;
     if as_json {
         let row = |(name, [requests, units, denied, over]): (&String, &[u64; 4])| json!({ "principal": name, "requests": requests, "units": units, "denied": denied, "over_budget": over });
-        return say(&Json::from(all.iter().map(row).collect::<Vec<_>>()).to_string());
+        let rows = all.iter().map(row).chain(budgets.iter().map(|used| json!(used)));
+        return say(&Json::from_iter(rows).to_string());
     }
     let width = all.keys().map(String::len).max().unwrap_or(0).max("principal".len());
     say(&format!(
@@ -113,10 +115,29 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
         say(&format!("{name:<width$}  {requests:>10}  {units:>10}  {denied:>8}  {over:>11}"))
     })?;
     let quotas = client.quotas().await?;
-    if !quotas.is_empty() {
+    if !quotas.is_empty() || !budgets.is_empty() {
         say("")?;
     }
+    for BudgetUsage { prefix, budget, requests, units, over_budget } in budgets {
+        say(&format!(
+            "{prefix}  budget {budget}: {requests} requests, {units} units, {over_budget} over budget"
+        ))?;
+    }
     quotas.iter().try_for_each(|used| quota::show(used, false))
+}
+
+/// Returns the use of each prefix with a budget, on all nodes that answer.
+async fn budgets(client: &Client) -> Vec<BudgetUsage> {
+    let mut all: BTreeMap<_, BudgetUsage> = BTreeMap::new();
+    for used in client.budgets().await.into_iter().flat_map(|(_, used)| used.unwrap_or_default()) {
+        let add = |sum: &mut BudgetUsage| {
+            sum.requests += used.requests;
+            sum.units += used.units;
+            sum.over_budget += used.over_budget;
+        };
+        all.entry(used.prefix.clone()).and_modify(add).or_insert(used);
+    }
+    all.into_values().collect()
 }
 
 /// Prints the changes that the list remembers.

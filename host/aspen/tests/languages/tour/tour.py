@@ -12,6 +12,8 @@
         def names(entries: Iterable[store.Entry]) -> str:
             return ",".join(entry.key.decode()[len(tag) :] for entry in entries)
 
+        if step == 0:
+            return " ".join([aspen_guest.context.principal() or "nobody", *aspen_guest.context.roles()])
         if step == 1:
             for name in "abcdefgh":
                 store.put(tag + name, name * 2)

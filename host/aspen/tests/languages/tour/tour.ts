@@ -10,6 +10,7 @@ export const tour = logged((name: string, step: number): string => {
   };
   const names = (entries: Iterable<store.Entry>) =>
     Array.from(entries, (entry) => utf8.decode(entry.key).slice(tag.length)).join();
+  if (step === 0) return [context.principal() ?? 'nobody', ...context.roles()].join(' ');
   if (step === 1) {
     for (const name of 'abcdefgh') store.put(tag + name, name + name);
     const removed = [store.delete(`${tag}b`), store.delete(`${tag}b`), store.delete(`${tag}e`)];

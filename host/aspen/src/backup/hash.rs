@@ -1,0 +1,80 @@
+//! The records hash: one figure by which a cluster, its backup and the restored cluster are compared.
+//!
+//! The hash is the exclusive or of the SHA-256 of each record, so order and shards do not matter (XHASH: Bellare and Micciancio,
+//! "A New Paradigm for Collision-free Hashing", 1997). It finds accidents, and does not stand against an attacker. Leaves out
+//! sessions, tombstones and the digest of the log. The state hash has these, so no new cluster has the state hash of another.
+
+use std::fmt;
+
+use aspen_client::{At, Client, Key, KeyRange, Record, RequestError, ScanOptions, Timestamp};
+use sha2::{Digest, Sha256};
+use snafu::ensure;
+
+use super::error::*;
+use super::files::Files;
+use super::manifest::{Manifest, ShardContent, Totals, hex, unhex};
+use super::part::entry_of;
+
+/// The hash of records with different keys: of their values, versions, revisions and leases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordsHash([u8; 32]);
+
+impl RecordsHash {
+    /// Reads all records of a cluster as of a moment; `None` is for a cluster in which nothing changes. Calls `progress` with
+    /// the size of each page.
+    pub async fn of_cluster(
+        client: &Client,
+        at: Option<Timestamp>,
+        progress: impl Fn(Totals),
+    ) -> Result<RecordsHash, RequestError> {
+        let options = ScanOptions { at: at.map(At::Time), ..ScanOptions::default() };
+        let (mut scan, mut hash) =
+            (client.scan_stream(KeyRange::all(), options).await?, RecordsHash::default());
+        while let Some(items) = scan.next_page().await? {
+            let bytes = items.iter().map(|item| hash.add(&item.key, &item.record)).sum();
+            progress(Totals { keys: items.len() as u64, bytes });
+        }
+        Ok(hash)
+    }
+
+    /// Returns the hash that a manifest states; `None` for a backup of an earlier version.
+    pub fn of_manifest(manifest: &Manifest) -> Option<RecordsHash> {
+        let mut hash = RecordsHash::default();
+        for content in manifest.content.values() {
+            hash.mix(unhex(content.hash.as_ref()?)?.try_into().ok()?);
+        }
+        Some(hash)
+    }
+
+    /// Adds a record. Returns its bytes in a backup.
+    pub(super) fn add(&mut self, key: &Key, record: &Record) -> u64 {
+        let entry = entry_of(key, record);
+        self.mix(Sha256::digest(&entry).into());
+        entry.len() as u64
+    }
+
+    /// Fails if the manifest states another hash for a shard.
+    pub(super) fn must_match(
+        self,
+        files: &Files,
+        shard: u16,
+        content: &ShardContent,
+    ) -> Result<(), BackupError> {
+        let reason =
+            format!("the records of shard {shard} have another hash than the manifest says");
+        let is_same = content.hash.as_ref().is_none_or(|stated| *stated == self.to_string());
+        ensure!(is_same, DamagedSnafu { path: files.folder(), reason });
+        Ok(())
+    }
+
+    fn mix(&mut self, other: [u8; 32]) {
+        self.0.iter_mut().zip(other).for_each(|(byte, other)| *byte ^= other);
+    }
+}
+
+/// 64 hex digits, or as many as the precision says.
+impl fmt::Display for RecordsHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&hex(&self.0))
+    }
+}

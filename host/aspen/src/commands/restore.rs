@@ -1,0 +1,153 @@
+//! `aspen restore` and `aspen unpause`: a new cluster of a backup, and the start of its schedules and consumers.
+
+use std::path::PathBuf;
+
+use aspen_client::{Client, PausedConsumer, Timestamp};
+use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
+use aspen_node::ShardedRaftNode;
+use clap::Args;
+use serde_json::json;
+
+use crate::backup::{Files, Restorable};
+use crate::commands::backup::{BACKUP_HELP, refused, secret_keys};
+use crate::commands::backup_bar::Bar;
+use crate::commands::serving::{self, compile_apart, keep_files_private};
+use crate::commands::values::past;
+use crate::failure::Failure;
+use crate::join::init_filled;
+use crate::print::{bytes_json, tell};
+
+const UNPAUSE_HELP: &str = "\
+A backup has no change log. So a consumer that was behind at the moment of the backup is never told the changes up to that
+moment. The command prints the keys that these changes wrote, and leaves such a consumer paused. Removed keys leave no trace.
+
+Examples:
+  aspen unpause                            schedules, and consumers that were told every key
+  aspen unpause --skip --json > untold     all consumers; deal with the printed keys yourself";
+
+/// `aspen restore`
+#[derive(Debug, Args)]
+#[command(after_help = BACKUP_HELP)]
+pub struct Restore {
+    /// The folder of the backup.
+    pub folder: PathBuf,
+    /// The folder of the new cluster's first node. Others join it with `aspen node --join`.
+    #[arg(long)]
+    pub data: PathBuf,
+    /// The moment, for a backup that was followed: 5m (so long ago) or 2030-01-31T08:00:00Z [default: the latest]
+    #[arg(long, value_name = "TIME", value_parser = past)]
+    pub to: Option<u64>,
+    /// The file with the secret key of an encrypted backup.
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// Shards of the new cluster (1 to 256). With another number than before all revisions begin anew
+    /// [default: as before]
+    #[arg(long)]
+    pub shards: Option<u16>,
+    /// Replicas of each shard (1, 3 or 5), as far as there are nodes.
+    #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
+    pub replicas: u8,
+    /// Pause the schedules until `aspen unpause`, as a test of a backup should. Consumers are paused in any case.
+    #[arg(long)]
+    pub paused: bool,
+    /// Print time, keys and bytes as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// `aspen unpause`
+#[derive(Debug, Args)]
+#[command(after_help = UNPAUSE_HELP)]
+pub struct Unpause {
+    /// Let consumers go on that were not told every key.
+    #[arg(long)]
+    pub skip: bool,
+    /// Print a line of JSON for each schedule, consumer and untold key.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Makes a new cluster of a backup.
+pub async fn run(options: &Restore) -> Result<(), Failure> {
+    keep_files_private();
+    compile_apart();
+    let Restore { folder, data, to, key_file, shards, replicas, paused, json } = options;
+    let files = Files::new(folder, secret_keys(key_file.as_deref())?);
+    let moment = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
+    let (bar, time, before) = (Bar::new("restored"), moment.time(), moment.shards());
+    let fill =
+        async |node: &ShardedRaftNode| moment.restore(node, *paused, |size| bar.add(size)).await;
+    let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill)
+        .await
+        .map_err(serving::refused)?
+        .map_err(refused)?;
+    bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)])?;
+    if shards.is_some_and(|shards| shards != before) {
+        eprintln!(
+            "the backup has {before} shards: revisions, ids of leases and the records hash are new"
+        );
+    }
+    if !json {
+        eprintln!("start the cluster: aspen node --data {}", data.display());
+        eprintln!(
+            "its ticket may do everything: the access list and budgets are not a part of backups"
+        );
+        eprintln!(
+            "{}consumers wait for `aspen unpause`",
+            if *paused { "schedules and " } else { "" }
+        );
+    }
+    Ok(())
+}
+
+/// Lets schedules and consumers go on.
+pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> {
+    let goes_on = |kind: &str, name: &str| {
+        tell(
+            options.json,
+            &format!("{kind} {name} goes on"),
+            &json!({ kind: name, "paused": false }),
+        )
+    };
+    let schedules = client.unpause_schedules().await?;
+    schedules.iter().try_for_each(|name| goes_on("schedule", name.as_str()))?;
+    let (consumers, mut left) = (client.paused_consumers().await?, vec![]);
+    if schedules.is_empty() && consumers.is_empty() {
+        eprintln!("aspen: nothing is paused");
+    }
+    for consumer in consumers {
+        if print_untold(client, &consumer, options.json).await? && !options.skip {
+            left.push(consumer.name);
+            continue;
+        }
+        consumer.unpause(client).await?;
+        goes_on("consumer", &consumer.name)?;
+        eprintln!(
+            "aspen: warning: {} is not told of keys that were removed between its last commit and the backup",
+            consumer.name
+        );
+    }
+    let message = format!(
+        "still paused: {}; deal with the untold keys, then run `aspen unpause --skip`",
+        left.join(", ")
+    );
+    if left.is_empty() { Ok(()) } else { Err(Failure::Refused { message }) }
+}
+
+/// Prints the keys that a consumer was not told. Returns true if there are any.
+async fn print_untold(
+    client: &Client,
+    consumer: &PausedConsumer,
+    as_json: bool,
+) -> Result<bool, Failure> {
+    let (name, mut printed) = (&consumer.name, Ok(false));
+    let untold = consumer.untold(client, |key| {
+        if printed.is_ok() {
+            let json = json!({ "consumer": name, "untold": bytes_json(key.as_bytes()) });
+            printed =
+                tell(as_json, &format!("consumer {name} may not know {key}"), &json).map(|()| true);
+        }
+    });
+    untold.await?;
+    printed
+}

@@ -1,0 +1,156 @@
+//! A new cluster of old data: its records hash, its paused schedules and consumers, and imports that are whole or do not serve.
+
+use std::path::Path;
+
+use aspen_client::{Client, Consumer, ConsumerError, KeyRange, WatchFrom};
+use aspen_tests::guests::component;
+use serde_json::{Value as Json, json};
+
+use crate::backup::ok;
+use crate::server::Server;
+use crate::txn::Node;
+
+fn hash(node: &Node, line: &str) -> String {
+    node.does(&format!("{line} --json")).parse::<Json>().unwrap()["hash"].as_str().unwrap().into()
+}
+
+#[test]
+fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
+    let node = Node::start(2);
+    node.ok(&["txn", "set a 1", "set b 2 ttl 1h", "set c 3", "set d 4"]);
+    let backup = node.file("backup");
+    let saved = hash(&node, &format!("backup {backup} --rate max"));
+    assert_eq!(hash(&node, "verify --records"), saved);
+    assert_eq!(hash(&node, &format!("backup check {backup}")), saved);
+    assert_eq!(hash(&node, &format!("restore {backup} --data {}", node.file("new"))), saved);
+    assert_eq!(hash(&Node::restore(&backup), "verify --records"), saved);
+    let joined = Server::try_start(&[
+        "node",
+        "--data",
+        &node.file("new"),
+        "--join",
+        &node.file("node/ticket"),
+    ]);
+    assert!(
+        joined.err().unwrap().contains("has a node of cluster"),
+        "the old cluster is another one"
+    );
+    node.does("put a 1");
+    assert_ne!(hash(&node, "verify --records"), saved, "the version counts");
+    node.fails("verify --at 1s", 2, "--records");
+
+    let file = node.file("backup/manifest.json");
+    let good: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
+    // A backup of an earlier version states no hash.
+    std::fs::write(&file, good.to_string().replace(r#""hash""#, r#""unknown""#)).unwrap();
+    node.does(&format!("backup check {backup}"));
+    assert_eq!(hash(&node, &format!("restore {backup} --data {}", node.file("old"))), saved);
+    // Each file is as its checksum says, and the whole is not.
+    let (mut other, mut short) = (good.clone(), good);
+    other["content"]["1"]["hash"] = json!("07".repeat(32));
+    short["content"].as_object_mut().unwrap().remove("1");
+    for (manifest, words) in [(other, "shard 1 have another hash"), (short, "it lacks shard 1")] {
+        std::fs::write(&file, manifest.to_string()).unwrap();
+        node.fails(&format!("backup check {backup}"), 1, words);
+        node.fails(&format!("restore {backup} --data {}", node.file("never")), 1, words);
+    }
+}
+
+#[test]
+fn process_restore_pauses_schedules_until_they_are_unpaused() {
+    let node = Node::start(2);
+    let (bank, backup) = (node.file("bank.wasm"), node.file("backup"));
+    std::fs::write(&bank, component("bank")).unwrap();
+    node.does(&format!("upload {bank} --name bank"));
+    node.does("schedule opening --in 5h bank open ada 7 --key account/ada");
+    node.does(&format!("backup {backup}"));
+    // As if the backup were six hours old: the call is due.
+    let file = node.file("backup/manifest.json");
+    let mut manifest: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
+    manifest["schedules"][0]["due"] = json!(manifest["time"].as_u64().unwrap() - 3_600_000);
+    std::fs::write(&file, manifest.to_string()).unwrap();
+
+    let new = Node::restore(&format!("{backup} --paused")).crash();
+    let has_run = |name: &str| while new.does("schedules").contains(name) {};
+    // Schedules of a shard run in order of their times.
+    new.does("schedule later --in 1ms bank balance ada --key account/ada");
+    has_run("later");
+    new.fails("get account/ada", 4, "not found");
+    assert!(new.does("schedules --json").contains(r#""paused":true"#));
+    assert_eq!(new.does("unpause"), "schedule opening goes on");
+    has_run("opening");
+    assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
+    new.fails("unpause", 0, "nothing is paused");
+}
+
+fn consumer(client: &Client, name: &str) -> Consumer {
+    let options = aspen_client::ConsumerOptions { from: WatchFrom::Start, ..Default::default() };
+    client.consumer(name, KeyRange::prefix("order/"), options).unwrap()
+}
+
+/// Lets a consumer finish one change, and returns its key.
+fn consume(node: &Node, name: &str) -> Result<String, ConsumerError> {
+    node.with_client(async |client| {
+        let mut worker = consumer(client, name);
+        let set = worker.next().await?;
+        worker.commit(client.transaction()).await?;
+        worker.close().await;
+        Ok(set.changes[0].key.to_string())
+    })
+}
+
+#[test]
+fn process_consumer_goes_on_after_a_restore_and_skips_nothing_unasked() {
+    let node = Node::start(2);
+    for (order, consumers) in [("order/1", &["fast", "slow"][..]), ("order/2", &["fast"])] {
+        node.does(&format!("put {order} x"));
+        consumers.iter().for_each(|name| assert_eq!(consume(&node, name).unwrap(), order));
+    }
+    let backup = node.file("backup");
+    node.does(&format!("backup {backup}"));
+    let new = Node::restore(&backup);
+    new.does("put order/3 x");
+    assert!(matches!(consume(&new, "fast"), Err(ConsumerError::Paused)));
+    let (code, output, errors) = new.run(&["unpause"]);
+    assert_eq!(output, "consumer fast goes on\nconsumer slow may not know order/2");
+    assert!(code == 1 && errors.contains("still paused: slow;"), "{errors}");
+    assert!(matches!(consume(&new, "slow"), Err(ConsumerError::Paused)));
+    let (code, output, errors) = new.run(&["unpause", "--skip", "--json"]);
+    assert!(output.starts_with(r#"{"consumer":"slow","untold":"order/2"}"#), "{output}");
+    assert!(code == 0 && errors.contains("slow is not told of keys that were removed"), "{errors}");
+    ["fast", "slow"].iter().for_each(|name| assert_eq!(consume(&new, name).unwrap(), "order/3"));
+
+    // With new revisions nobody knows which keys were told.
+    Node::restore(&format!("{backup} --shards 1")).fails("unpause", 1, "still paused: fast, slow;");
+}
+
+#[test]
+fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
+    let folder = tempfile::tempdir().unwrap();
+    let [file, data] =
+        ["keys.json", "new"].map(|name| folder.path().join(name).display().to_string());
+    let line = |key: String, value: String| format!("{}\n", json!({ "key": key, "value": value }));
+    let small = (0..1_500).map(|number| line(format!("k{}", number % 300), number.to_string()));
+    let large = (0..5).map(|number| line(format!("large{number}"), "x".repeat(1 << 20)));
+    let lines: String = small.chain(large).collect();
+    let (import, node) =
+        (["import", &file, "--data", &data, "--shards", "1"], ["node", "--data", &data]);
+    let data = Path::new(&data);
+
+    std::fs::write(&file, line("gone".into(), "x".into()) + "{").unwrap();
+    let (code, _, errors) = crate::server::run(data, &import);
+    assert!(
+        code == 1 && errors.contains("1 keys were written") && errors.contains("line 2"),
+        "{errors}"
+    );
+    assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
+
+    std::fs::write(&file, lines).unwrap();
+    ok(data, &import);
+    let _server = Server::start(&node);
+    assert!(ok(data, &["verify", "--records"]).starts_with("read: 305 keys"));
+    assert_eq!(ok(data, &["get", "k7"]), "1207", "the last line of a key counts");
+    ok(data, &["delete", "k7"]);
+    assert_eq!(ok(data, &["import", &file, "--if-absent"]), "1 keys written, 1504 existed");
+    assert_eq!(ok(data, &["get", "k7"]), "7");
+}

@@ -1,0 +1,95 @@
+//! Consumers in a restored cluster: their cursors are places in the changes of the old cluster.
+//!
+//! ```text
+//! old cluster   .. cursor .... moment of the backup
+//!                     untold  | new cluster: its changes begin here
+//! ```
+//!
+//! A backup has records and no change log, so nobody can tell a consumer the changes after its cursor. Promises that such a
+//! consumer stays paused until an operator decides, and that the operator sees every key with an untold write. Leaves out
+//! untold removals: no record shows them.
+
+use std::collections::BTreeMap;
+
+use aspen_core::ids::Revision;
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::protocol::{Item, WatchToken};
+
+use super::{TAG, is_of_consumer, place_of};
+use crate::client::Client;
+use crate::error::*;
+use crate::scan::ScanOptions;
+use crate::watch::{WatchFrom, WatchOptions};
+
+/// A consumer that waits after a restore.
+#[derive(Clone, Debug)]
+pub struct PausedConsumer {
+    pub name: String,
+    cursor: Item,
+    /// The place in the old cluster.
+    place: WatchToken,
+    /// The oldest place in this cluster.
+    start: WatchToken,
+}
+
+impl Client {
+    /// Returns the consumers that are paused since a restore, in order of names.
+    pub async fn paused_consumers(&self) -> Result<Vec<PausedConsumer>, RequestError> {
+        let mut paused = vec![];
+        for cursor in self.scan(KeyRange::prefix(TAG), ScanOptions::default()).await? {
+            let key = cursor.key.to_string();
+            let name = key.strip_prefix(TAG).and_then(|rest| rest.strip_suffix("}cursor"));
+            let place = place_of(cursor.record.value.as_bytes()).ok();
+            let place = place.filter(|place| place.cluster() != self.cluster_id());
+            let Some((name, place)) = name.zip(place) else { continue };
+            let (range, _) = place.clone().open(place.cluster()).map_err(Invalid::from)?;
+            let options = WatchOptions { from: WatchFrom::Start, before: false, keys_only: true };
+            let start = self.watch(range, options).await?.token();
+            paused.push(PausedConsumer { name: name.into(), cursor, place, start });
+        }
+        Ok(paused)
+    }
+}
+
+impl PausedConsumer {
+    /// Calls `found` with each key whose last write the consumer was not told and will not be told, in order. After a
+    /// restore to another number of shards these are all restored keys of its range.
+    pub async fn untold(
+        &self,
+        client: &Client,
+        mut found: impl FnMut(Key),
+    ) -> Result<(), RequestError> {
+        let open = |token: &WatchToken| token.clone().open(token.cluster()).map_err(Invalid::from);
+        let ((range, told), (_, start)) = (open(&self.place)?, open(&self.start)?);
+        let (mut told, start) = (BTreeMap::from_iter(told), BTreeMap::from_iter(start));
+        // With another number of shards every restored record has revision 1.
+        if self.cursor.record.mod_revision == Revision::new(1) {
+            told.clear();
+        }
+        let options = ScanOptions { keys_only: true, ..ScanOptions::default() };
+        let mut scan = client.scan_stream(range, options).await?;
+        while let Some(items) = scan.next_page().await? {
+            for Item { key, record } in items {
+                let (shard, written) =
+                    (client.router().shard(key.as_bytes()), Some(&record.mod_revision));
+                if told.get(&shard) < written
+                    && written <= start.get(&shard)
+                    && !is_of_consumer(key.as_bytes())
+                {
+                    found(key);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the consumer go on with the oldest change of this cluster. A cursor that has moved meanwhile stays.
+    pub async fn unpause(&self, client: &Client) -> Result<(), WriteError> {
+        let Item { key, record } = &self.cursor;
+        let moved = client
+            .transaction()
+            .read(key, &Some(record.clone()))
+            .write(key, self.start.to_string());
+        moved.commit().await.map(drop)
+    }
+}

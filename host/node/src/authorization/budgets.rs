@@ -1,0 +1,122 @@
+//! Budgets: the work that a node does in a second for a client, and for the keys of a prefix.
+//!
+//! The budget of a client is in the access list. Those of prefixes are a value of the system group. A request counts in full for
+//! each prefix of which it names a key or a range. Promises that a request without permission costs no prefix anything. Leaves
+//! out the keys that a function touches: a call counts by the reach of its function, and by the key that it is sent with.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use aspen_core::function::Call;
+use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::protocol::{Command, ErrorReply, Request, Response};
+use aspen_core::transaction::{Operation, Read};
+
+use crate::context::{KnownClient, Meter, NodeContext};
+use crate::limits::BUDGETS_MAX;
+use crate::system;
+
+/// The key of the budgets of prefixes in the system group.
+const BUDGETS_KEY: &str = "budgets";
+
+/// Fails while a client is over its budget. Requests that keep a client alive cost little and are always done.
+pub fn check_client(client: &KnownClient, request: &Request) -> Result<(), ErrorReply> {
+    let keeps_alive = |operation: &Operation| matches!(operation, Operation::KeepAlive(_));
+    let is_free = match request {
+        Request::Cluster | Request::Write { command: Command::OpenSession, .. } => true,
+        Request::Write { command: Command::Transact(it), .. } => {
+            it.reads.is_empty() && it.operations().all(keeps_alive)
+        }
+        _ => false,
+    };
+    if is_free { Ok(()) } else { must_have_units(&client.meter) }
+}
+
+/// Fails while a prefix of the request is over its budget. Returns the meters that count the request.
+pub fn check_prefixes(
+    node: &NodeContext,
+    request: &Request,
+) -> Result<Vec<Arc<Meter>>, ErrorReply> {
+    let meters = node.budgets().meters(|prefix| names(request, prefix));
+    meters.iter().try_for_each(|meter| must_have_units(meter))?;
+    Ok(meters)
+}
+
+/// Sets or removes the budget of a prefix.
+pub async fn set(
+    node: &NodeContext,
+    prefix: &Pattern,
+    units: Option<NonZeroU32>,
+) -> Result<Response, ErrorReply> {
+    let change = |budgets: &mut BTreeMap<Pattern, NonZeroU32>| {
+        let before = match units {
+            Some(units) => budgets.insert(prefix.to_prefix(), units),
+            None => budgets.remove(&prefix.to_prefix()),
+        };
+        let reason =
+            format!("prefixes with a budget are {}, limit is {BUDGETS_MAX}", budgets.len());
+        if budgets.len() > BUDGETS_MAX {
+            Err(ErrorReply::Invalid { reason })
+        } else {
+            Ok(before != units)
+        }
+    };
+    // An old copy might show that nothing is to do.
+    system::caught_up(node).await?;
+    let changed = system::update(node, BUDGETS_KEY, change).await?;
+    node.budgets().set(changed.epoch, changed.value);
+    Ok(Response::Budgets(node.budgets().usage()))
+}
+
+/// Takes over the budgets that the state of the system group has.
+pub fn look(node: &NodeContext) {
+    if let Ok(Some(stored)) = system::stored(node, BUDGETS_KEY) {
+        node.budgets().set(stored.epoch, stored.value);
+    }
+}
+
+fn must_have_units(meter: &Meter) -> Result<(), ErrorReply> {
+    let Some(wait) = meter.must_wait() else { return Ok(()) };
+    let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
+    Err(ErrorReply::OverBudget { wait_ms })
+}
+
+/// Returns true if a request names a key of the prefix, or a range inside of the prefix.
+fn names(request: &Request, prefix: &Pattern) -> bool {
+    let has = |key: &Key| key.as_bytes().starts_with(prefix.begin());
+    let covers = |range: &KeyRange| {
+        range.start.starts_with(prefix.begin()) && prefix.includes(&Pattern::around(range))
+    };
+    let reads = |read: &Read| match read {
+        Read::Key { key, .. } => has(key),
+        Read::Range { range, .. } => covers(range),
+    };
+    let touches = |operation: &Operation| match operation {
+        Operation::Get(key) => has(key),
+        Operation::Write(write) => has(write.key()),
+        _ => false,
+    };
+    // A caller chooses the key freely, and needs no permission for it.
+    let reaches = |call: &Call| match call.component.reach() {
+        None => has(&call.key),
+        Some(reach) => reach
+            .iter()
+            .any(|keys| prefix.includes(keys) || has(&call.key) && keys.includes(prefix)),
+    };
+    match request {
+        Request::Get { keys, .. } => keys.iter().any(has),
+        Request::Scan(scan) => covers(&scan.range),
+        Request::Changes(changes) => covers(&changes.range),
+        Request::OpenView { range, .. } | Request::OpenPast { range, .. } => covers(range),
+        Request::Write { command: Command::Transact(transact), .. }
+        | Request::Across { transact, .. } => {
+            transact.reads.iter().any(reads) || transact.operations().any(touches)
+        }
+        Request::Write { command: Command::Call(call), .. } | Request::CallAcross { call, .. } => {
+            reaches(call)
+        }
+        Request::Query(query) | Request::QueryPast { query, .. } => reaches(&query.call),
+        _ => false,
+    }
+}

@@ -1,0 +1,159 @@
+//! The product's `backup follow` runs through every fault, and is killed again and again. At the end moments of its folder
+//! are restored, on as many shards and on others.
+//!
+//! The folder passes `backup check` after every kill. Each moment has the records hash that the cluster tells of that moment.
+//! Restored leases go on. A folder that lacks a segment gives the right records or none.
+
+use std::path::Path;
+use std::time::Duration;
+
+use aspen::backup::{self, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable};
+use aspen_client::{At, Client, Item, KeyRange, Lease, LeaseId, ScanOptions, Timestamp, after};
+use madsim::time::{sleep, timeout};
+
+use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+
+/// Longer than any run, with any clock.
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Moments that are compared by their hash.
+const MOMENTS: usize = 6;
+
+pub fn start(site: &Site<'_>) -> WorkUnderWay {
+    let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
+    let mut clients: Vec<_> = (0..3).map(|_| site.client(write)).collect();
+    let followed = files.clone();
+    clients.push(site.client(|worker| {
+        let work = madsim::task::spawn_local(async move {
+            while worker.goes_on().await {
+                follow(&worker.client, &followed, rand::random_range(0..3_000)).await;
+            }
+        });
+        async { work.await.expect("the backup ends without a panic") }
+    }));
+    let check = |client: Client| -> aspen_net::BoxFuture<()> {
+        let checked = madsim::task::spawn_local(check(client, files));
+        Box::pin(async { checked.await.expect("the check ends without a panic") })
+    };
+    WorkUnderWay { clients, check: Box::new(check) }
+}
+
+async fn write(worker: Worker) {
+    let key = |kind| format!("{kind}/{}", rand::random_range(0..24));
+    let value = || rand::random::<u16>().to_string();
+    while worker.goes_on().await {
+        let txn = worker.client.transaction();
+        let txn = match rand::random_range(0..8) {
+            0 => txn.delete(key("saved")),
+            1 => txn.write_expiring(key("saved"), value(), after(DAY)),
+            2 => txn.write_expiring(key("brief"), value(), after(Duration::from_millis(700))),
+            3 => {
+                let key = key("saved");
+                let Ok(lease) = worker.client.grant_lease(&key, DAY).await else { continue };
+                txn.write_expiring(key, value(), lease.into())
+            }
+            _ => txn.write(key("saved"), value()).write(key("saved"), value()),
+        };
+        if let Err(error) = txn.commit().await {
+            worker.note(format_args!("may not have written: {error}"));
+        }
+    }
+}
+
+/// Follows the cluster, and is killed after a time. Returns true if the folder has a moment then.
+async fn follow(client: &Client, files: &Files, for_ms: u64) -> bool {
+    let (every, base_every) =
+        (Duration::from_millis(200), Duration::from_secs(rand::random_range(1..8)));
+    let options = FollowOptions { every, base_every, keep: None, rate: None };
+    let _ = timeout(Duration::from_millis(for_ms), backup::follow(client, files, options, |_| ()))
+        .await;
+    match backup::check(files, drop) {
+        Ok(_) => true,
+        Err(BackupError::Incomplete { .. }) => false,
+        Err(_) if !files.folder().exists() => false,
+        Err(error) => panic!("backup: after a kill {error}"),
+    }
+}
+
+async fn check(client: Client, files: Files) {
+    let mut for_ms = 2_000;
+    while !follow(&client, &files, for_ms).await {
+        for_ms *= 2;
+        assert!(for_ms < 300_000, "backup: none is made though everything is mended");
+    }
+    let ranges = backup::ranges(&files).unwrap();
+    let moment = || {
+        let (first, last) = ranges[rand::random_range(0..ranges.len())];
+        Timestamp::new(rand::random_range(first.get()..=last.get()))
+    };
+    let mut hashes = vec![];
+    for time in (0..MOMENTS).map(|_| moment()) {
+        let expected = insist(|| RecordsHash::of_cluster(&client, Some(time), drop)).await;
+        assert_eq!(hash(&files, time).unwrap(), expected, "backup: other records as of {time}");
+        hashes.push((time, expected));
+    }
+    let shards = client.router().shards();
+    let (time, expected) = hashes[0];
+    assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: another hash");
+    restore(&client, &files, moment(), shards % 3 + 1).await;
+
+    lose_a_segment(&files.folder().join("changes"));
+    for (time, expected) in hashes {
+        match hash(&files, time) {
+            Err(BackupError::NoMoment { .. }) => {}
+            found => assert_eq!(found.unwrap(), expected, "restore: a hole is passed over"),
+        }
+    }
+    end_leases(&client).await;
+}
+
+fn hash(files: &Files, time: Timestamp) -> Result<RecordsHash, BackupError> {
+    Ok(Restorable::find(files, Some(time))?.hash()?.1)
+}
+
+/// Restores a moment on a new node. Its keys must have the values, versions and leases of then, also a while later.
+async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -> RecordsHash {
+    let folder = files.folder().with_file_name(format!("restored-{shards}"));
+    let store = aspen_node::open_sharded(folder, shards).await.unwrap();
+    let moment = Restorable::find(files, Some(time)).unwrap();
+    let hash = moment.restore(store.node(), true, drop).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    let saved = async |client: &Client, at| {
+        let options = ScanOptions { at, ..ScanOptions::default() };
+        let items = insist(|| client.scan(KeyRange::prefix("saved/"), options)).await;
+        let kept = |Item { key, record }| {
+            (key, record.value, record.version, record.lease != LeaseId::NONE)
+        };
+        items.into_iter().map(kept).collect::<Vec<_>>()
+    };
+    let (found, expected) =
+        (saved(&store.client(), None).await, saved(client, Some(At::Time(time))).await);
+    assert_eq!(found, expected, "restore: other keys on {shards} shards");
+    store.close().await;
+    hash
+}
+
+fn lose_a_segment(changes: &Path) {
+    let all = (1..).map(|number| changes.join(format!("segment-{number}.json")));
+    let all: Vec<_> = all.take_while(|file| file.exists()).collect();
+    if !all.is_empty() {
+        std::fs::remove_file(&all[rand::random_range(0..all.len())]).unwrap();
+    }
+}
+
+/// Ends the leases of a day: no lease may be left at the end of a run.
+async fn end_leases(client: &Client) {
+    insist(|| client.delete_range(KeyRange::prefix("saved/"), drop)).await;
+    for shard in client.router().all() {
+        loop {
+            let (_, leases) = insist(|| client.leases(shard, LeaseId::NONE)).await;
+            let long = leases.iter().filter(|it| u128::from(it.ttl_ms) == DAY.as_millis());
+            let ends: Vec<_> =
+                long.map(|it| client.revoke_lease(Lease { shard, id: it.lease })).collect();
+            if ends.is_empty() {
+                break;
+            }
+            futures::future::join_all(ends).await;
+        }
+    }
+}
