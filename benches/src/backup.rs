@@ -23,6 +23,9 @@ const BATCH: u64 = 500;
 /// Writes of others under way.
 const IN_FLIGHT: usize = 64;
 
+/// Turns with a backup, each between two turns without.
+const TURNS: usize = 11;
+
 /// The time for which the cluster is followed.
 const FOLLOWED: Duration = Duration::from_secs(15);
 
@@ -40,36 +43,13 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let rate = |time| {
         Ok::<_, Failure>(runtime.block_on(load::run(&client, load::put, IN_FLIGHT, time))?.rate)
     };
-    let quiet = rate(time)?;
-
     let (saved, connect) = (folder.path().join("saved"), cluster.folder().to_path_buf());
-    let alone = run(&connect, &["backup".as_ref(), &folder.path().join("first")])?;
-    let begun = Instant::now();
-    let backup = {
-        let (saved, connect) = (saved.clone(), connect.clone());
-        std::thread::spawn(move || {
-            run(&connect, &["backup".as_ref(), &saved]).map_err(|error| error.to_string())
-        })
-    };
-    let mut rates = vec![];
-    while !backup.is_finished() {
-        rates.push(rate(Duration::from_secs(1))?);
-    }
-    let beside = backup.join().map_err(|_| "the backup panicked")??;
-    let busy = rates.iter().sum::<f64>() / rates.len() as f64;
-    let after = rate(time)?;
-    let loss = 1.0 - busy / ((quiet + after) / 2.0);
-    println!("backup, quiet cluster     {}", speed(alone));
-    println!(
-        "backup, {IN_FLIGHT} puts in flight {}; others did {:.0}% less, for {:.0} s",
-        speed(beside),
-        100.0 * loss,
-        begun.elapsed().as_secs_f64()
-    );
+    println!("backup, quiet cluster     {}", speed(run(&connect, &["backup".as_ref(), &saved])?));
     println!(
         "backup check              {}",
         speed(run(&connect, &["backup".as_ref(), "check".as_ref(), &saved])?)
     );
+    in_turns(folder.path(), &connect, &|| rate(time))?;
     follow(&folder.path().join("followed"), &connect, &rate)?;
     runtime.block_on(client.close());
     cluster.stop()?;
@@ -92,6 +72,36 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         false => return Err("cp fails".into()),
     }
     etcd(folder.path())
+}
+
+/// Tells what a backup takes from others. Each turn has the beginning of a backup, in which it rests least.
+fn in_turns(
+    folder: &Path,
+    connect: &Path,
+    rate: &impl Fn() -> Result<f64, Failure>,
+) -> Result<(), Failure> {
+    let (mut before, mut ratios) = (rate()?, vec![]);
+    for turn in 0..TURNS {
+        let mut backup = Command::new(aspen()?);
+        let mut backup = backup
+            .arg("--connect")
+            .arg(connect)
+            .arg("backup")
+            .arg(folder.join(turn.to_string()))
+            .spawn()?;
+        let beside = rate();
+        if backup.try_wait()?.is_some() {
+            return Err("the backup ended before its turn did".into());
+        }
+        backup.kill()?;
+        backup.wait()?;
+        let after = rate()?;
+        ratios.push(2.0 * beside? / (before + after));
+        before = after;
+    }
+    ratios.sort_by(f64::total_cmp);
+    println!("{IN_FLIGHT} puts in flight beside a backup, against without: {ratios:.2?}");
+    Ok(())
 }
 
 /// Follows the cluster while others write, and tells how far behind the backup is.
