@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::server::{ASPEN, GUESTS};
 
 /// The beginning of every script: what was started ends with the script.
-const PRELUDE: &str = r#"set -e
+pub const PRELUDE: &str = r#"set -e
 trap 'kill $(jobs -p) 2> /dev/null || true; wait' EXIT
 same() { [ "$1" = "$2" ] || { echo "the page says $2, the program $1"; exit 1; }; }
 "#;
@@ -67,7 +67,7 @@ fn run(page: &str, before: &str) {
     let programs = Path::new(ASPEN).parent().unwrap().display();
     bash.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()));
     // The functions of all pages need the same crates.
-    bash.env("ASPEN_TARGET_DIR", GUESTS);
+    bash.env("ASPEN_TARGET_DIR", GUESTS).env("CARGO_TARGET_DIR", GUESTS);
     let output = bash.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{page}: {}\n{script}", String::from_utf8_lossy(&printed));
@@ -79,7 +79,7 @@ fn builds_the_program(line: &str) -> bool {
 }
 
 /// A line of the script, with a comparison if the page says what the line prints.
-fn checked(line: &str) -> String {
+pub fn checked(line: &str) -> String {
     let prints = ["aspen get ", "aspen call "].iter().any(|start| line.starts_with(start));
     let shows_more = line.contains("--json") || line.contains("--dry-run");
     match line.split_once(" # ") {

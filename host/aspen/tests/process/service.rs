@@ -1,13 +1,15 @@
 //! The package for Debian, installed; and the unit for systemd, read by systemd's own tools, which need no running systemd.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::documents::{PRELUDE, checked};
 use crate::metrics::has;
-use crate::server::{ASPEN, path, told};
+use crate::server::{ASPEN, GUESTS, path, told};
 
 const UNIT: &str = include_str!("../../../../docs/systemd/aspen.service");
 
-/// Installs the package on a copy of this machine's files, of which nothing stays, and uses it as the docs say.
+/// Installs the package on a copy of this machine's files, of which nothing stays, and runs a session on the unit's command.
 const INSTALL: &str = r#"
 mount -t tmpfs tmpfs "$1"
 mkdir "$1/upper" "$1/work" "$1/root"
@@ -15,12 +17,17 @@ mount -t overlay overlay -o "lowerdir=/,upperdir=$1/upper,workdir=$1/work" "$1/r
 mount -t proc proc "$1/root/proc"
 mount --bind /dev "$1/root/dev"
 cp "$2" "$1/root/aspen.deb"
+cp -r "$3" "$1/root/session"
 exec chroot "$1/root" sh -euc '
   dpkg --install /aspen.deb > /dev/null
-  runuser -u aspen -- aspen node --data /var/lib/aspen/node --init > /tmp/ready &
+  as_aspen="setpriv --reuid aspen --regid aspen --clear-groups"
+  $as_aspen aspen node --data /var/lib/aspen/node --init > /tmp/ready &
   until grep -q ready /tmp/ready; do sleep 0.1; done
+  kill $! && wait $! && rm /tmp/ready
+  $as_aspen $(sed -n s/^ExecStart=//p /usr/lib/systemd/system/aspen.service) > /tmp/ready &
+  until grep -qs ready /tmp/ready; do kill -0 $!; sleep 0.1; done
   export ASPEN_CONNECT=/var/lib/aspen/node
-  aspen put greeting hello
+  cd /session && bash readme.sh >&2
   aspen get greeting && echo
   stat --format "%U %a" /var/lib/aspen/node
   zcat /usr/share/man/man1/aspen-node.1.gz | grep -c "^.SH"
@@ -28,6 +35,31 @@ exec chroot "$1/root" sh -euc '
   test ! -e /usr/bin/aspen
 '
 "#;
+
+/// Returns a folder with the session of the README, from its first write to its backup, and with its function built.
+fn session(folder: &Path) -> PathBuf {
+    let session = folder.join("session");
+    std::fs::create_dir(&session).unwrap();
+    for verb in ["new", "build"] {
+        let mut aspen = Command::new(ASPEN);
+        let done = aspen
+            .args([verb, "counter"])
+            .env("ASPEN_TARGET_DIR", GUESTS)
+            .current_dir(&session)
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{done:?}");
+    }
+    let lines = include_str!("../../../../README.md")
+        .lines()
+        .skip_while(|line| !line.starts_with("aspen put"));
+    let lines = lines.take_while(|line| !line.starts_with("aspen backup"));
+    let builds =
+        |line: &&str| ["aspen new", "(cd", "aspen build"].iter().any(|it| line.starts_with(it));
+    let script: String = lines.filter(|line| !builds(line)).map(checked).collect();
+    std::fs::write(session.join("readme.sh"), [PRELUDE, &script].concat()).unwrap();
+    session
+}
 
 #[test]
 fn process_debian_package_brings_a_node_that_serves() {
@@ -48,11 +80,19 @@ fn process_debian_package_brings_a_node_that_serves() {
         return;
     }
     let mut install = Command::new("unshare");
-    install.args(alone).args(["sh", "-euc", INSTALL, "sh", path(&root), &package]);
+    install.args(alone).args([
+        "sh",
+        "-euc",
+        INSTALL,
+        "sh",
+        path(&root),
+        &package,
+        path(&session(folder.path())),
+    ]);
     let (code, said, errors) = told(install.output().unwrap());
     assert_eq!(code, 0, "{said}{errors}");
     let said: Vec<&str> = said.lines().collect();
-    assert!(matches!(said[..], [_, "hello", "aspen 700", _]), "{said:?} {errors}");
+    assert!(matches!(said[..], ["hi", "aspen 700", _]), "{said:?} {errors}");
 }
 
 #[test]

@@ -150,7 +150,8 @@ fn process_new_function_tests_builds_and_runs() {
     assert_eq!(new("counter").status.code(), Some(1), "it exists already");
     assert_eq!(new("Bad Name").status.code(), Some(2));
     let source = folder.path().join("counter");
-    let tested = clean_cargo().arg("test").current_dir(&source).output().unwrap();
+    let tested =
+        clean_cargo().args(["test", "--target-dir", GUESTS]).current_dir(&source).output().unwrap();
     assert!(tested.status.success(), "{}", String::from_utf8_lossy(&tested.stderr));
     let mut build = Command::new(ASPEN);
     build.args(["build", "counter"]).env("ASPEN_TARGET_DIR", GUESTS).current_dir(folder.path());
