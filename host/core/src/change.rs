@@ -156,6 +156,10 @@ impl Changes {
             self.list = vec![];
             return;
         }
+        // Most commits have one or two changes, and stay in memory until a flush. `push` would take room for four.
+        if self.list.len() < 2 {
+            self.list.reserve_exact(1);
+        }
         self.list.push(Change { key: key.clone(), before, after });
         if self.bytes_before > VALUES_BEFORE_BYTES_MAX {
             // Those before the last one are without values already, unless it is the first too much.

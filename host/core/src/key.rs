@@ -21,7 +21,7 @@ pub use pattern::{Pattern, PatternError};
 
 /// A key: 1 to 1,024 bytes of any value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Bytes", into = "Bytes")]
+#[serde(try_from = "Bytes")]
 pub struct Key(Bytes);
 
 /// The error for bytes of a length that no [`Key`] has.
@@ -96,7 +96,7 @@ impl fmt::Debug for Key {
 
 /// A value: 0 to 1 MiB.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Bytes", into = "Bytes")]
+#[serde(try_from = "Bytes")]
 pub struct Value(Bytes);
 
 /// The error for bytes of a length that no [`Value`] has.

@@ -198,8 +198,5 @@ pub const OUTCOME_ROW_BYTES: usize = 1 << 20;
 /// Largest state that is copied whenever Raft asks for a snapshot: some tenths of a second.
 pub const SMALL_STATE_BYTES: u64 = 16 << 20;
 
-/// A larger state is copied when the log has grown by one of this many parts of the state's size.
-pub const SNAPSHOT_LOG_PART: u64 = 4;
-
 /// Bytes that are read at once when a snapshot's file is copied or hashed.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;

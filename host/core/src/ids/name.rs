@@ -12,7 +12,7 @@ use crate::limits::NAME_BYTES_MAX;
 /// A name of a component, a function or a schedule: 1 to 64 of `a-z 0-9 - _ . /`, beginning with a
 /// letter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "String")]
 pub struct Name(String);
 
 /// The reasons for which a text is no [`Name`].

@@ -2,16 +2,14 @@
 //!
 //! A snapshot copies the whole state, and Raft asks for one every n entries. Of a large state that would
 //! write far more than its clients do: a state of 1 GB with 5,000 small writes a second would be
-//! copied every 20 seconds. So the snapshot of a large state waits until the log has grown by a part
-//! of the state's size, as Ongaro advises ("Consensus: Bridging Theory and Practice", 2014,
-//! section 5.1.2). Promises that the snapshots of a large state that nobody needs write at most
-//! [`SNAPSHOT_LOG_PART`] times the bytes that are appended to the log. The log may outgrow that part of
-//! the state by the entries until Raft asks again, and after a restart by that part once more.
-//! Leaves out the counting of entries: openraft does that.
+//! copied every 20 seconds, and a change log with it. So the snapshot of a large state waits until the log has grown by the
+//! state's size (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 5.1.2). Promises that the snapshots of a large
+//! state that nobody needs write no more bytes than are appended to the log. Leaves out the counting of entries, which openraft
+//! does, and the bounds of the log: for those the node wants a snapshot sooner (`aspen-node`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::limits::{SMALL_STATE_BYTES, SNAPSHOT_LOG_PART};
+use crate::limits::SMALL_STATE_BYTES;
 
 /// The reasons for the next snapshot of one shard.
 #[derive(Debug, Default)]
@@ -36,7 +34,7 @@ impl SnapshotDue {
     pub fn take(&self, state_bytes: u64) -> bool {
         let wanted = self.wanted.swap(false, Ordering::Relaxed);
         let log_bytes = self.log_bytes.load(Ordering::Relaxed);
-        wanted || state_bytes <= SMALL_STATE_BYTES || log_bytes >= state_bytes / SNAPSHOT_LOG_PART
+        wanted || state_bytes <= SMALL_STATE_BYTES || log_bytes >= state_bytes
     }
 
     /// Returns the counted bytes that a snapshot which begins now contains, for [`Self::made`].
@@ -58,11 +56,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshot_of_a_large_state_waits_for_its_part_of_the_log() {
+    fn snapshot_of_a_large_state_waits_for_as_much_log() {
         let (due, large) = (SnapshotDue::default(), 100 << 20);
         assert!(due.take(SMALL_STATE_BYTES), "a small one is always made");
         assert!(!due.take(large));
-        due.applied((25 << 20) - 1);
+        due.applied(large - 1);
         assert!(!due.take(large));
         due.applied(1);
         assert!(due.take(large));

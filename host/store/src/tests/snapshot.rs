@@ -77,7 +77,13 @@ fn storage_snapshot_of_a_large_state_waits_until_the_log_has_grown() {
         reader.want_snapshot();
         assert!(machine.try_create_snapshot_builder(false).await.is_some(), "a replica needs one");
         apply(&mut machine, puts(46..=52)).await.unwrap();
-        assert!(machine.try_create_snapshot_builder(false).await.is_some(), "12 of 52 MiB are new");
+        assert!(machine.try_create_snapshot_builder(false).await.is_none(), "12 of 52 MiB are new");
+        let again = (53..=98).map(|index| put(index, None, "k0001", &large));
+        apply(&mut machine, again.collect()).await.unwrap();
+        assert!(
+            machine.try_create_snapshot_builder(false).await.is_some(),
+            "58 MiB of log for 52 MiB"
+        );
     });
 }
 
