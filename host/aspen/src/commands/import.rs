@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use aspen_client::{
     Client, Expectation, Key, Read as Expected, Transact, Value, WriteError, WriteOp,
@@ -75,11 +76,29 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
 pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
     keep_files_private();
     let entries = entries(&options.file)?;
-    let fill = async |node: &ShardedRaftNode| import(&node.client().await?, entries, options).await;
+    let fill = async |node: &ShardedRaftNode| {
+        let client = node.client().await?;
+        tokio_real::select! {
+            done = import(&client, entries, options) => done,
+            failure = disk_fails(node) => Err(failure),
+        }
+    };
     let filled = init_filled(data, options.shards, REPLICATION_FACTOR_DEFAULT, fill).await;
     report(options, filled.map_err(refused)??)?;
     eprintln!("start the cluster: aspen node --data {}", data.display());
     Ok(())
+}
+
+/// Returns once the node's disk has failed. A client would go on waiting for another node.
+async fn disk_fails(node: &ShardedRaftNode) -> Failure {
+    loop {
+        if let Some(reason) = node.disk_failure() {
+            return Failure::Refused {
+                message: format!("{reason}\nmake room, and run the import again"),
+            };
+        }
+        tokio_real::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 fn report(options: &Import, (written, existed): (u64, u64)) -> Result<(), Failure> {

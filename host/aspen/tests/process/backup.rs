@@ -267,6 +267,13 @@ fn process_backup_on_a_full_disk_says_so_and_goes_on_with_room() {
     let data = disk.path().join("node");
     let (code, _, errors) = run(disk.path(), &["restore", path(&backup), "--data", path(&data)]);
     assert!(code == 1 && errors.contains("No space left"), "{errors}");
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::write(node.file("keys.json"), node.run(&["export"]).1).unwrap();
+    node.fails(
+        &format!("import {} --shards 1 --data {}", node.file("keys.json"), path(&data)),
+        1,
+        "make room",
+    );
     ok(folder.path(), &["backup", "check", path(&backup)]);
     node.ok(&["verify"]);
 }

@@ -1,6 +1,8 @@
 //! A new cluster of old data: its records hash, its paused schedules and consumers, and imports that are whole or do not serve.
 
+use std::io::Write;
 use std::path::Path;
+use std::process::Stdio;
 
 use aspen_client::{Client, Consumer, ConsumerError, KeyRange, WatchFrom};
 use aspen_tests::guests::component;
@@ -143,6 +145,15 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
         code == 1 && errors.contains("1 keys were written") && errors.contains("line 2"),
         "{errors}"
     );
+    assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
+
+    std::fs::remove_dir_all(data).unwrap();
+    // A pipe holds far less than this: the import is under way when it is killed.
+    let mut command = crate::server::aspen(data);
+    let mut killed =
+        command.args(["import", "-"]).args(&import[2..]).stdin(Stdio::piped()).spawn().unwrap();
+    killed.stdin.as_mut().unwrap().write_all(lines.as_bytes()).unwrap();
+    killed.kill().and_then(|()| killed.wait()).unwrap();
     assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
 
     std::fs::write(&file, lines).unwrap();
