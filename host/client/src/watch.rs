@@ -37,13 +37,14 @@ use std::time::Duration;
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{ChangesFrom, TokenError, WatchToken};
+use aspen_core::protocol::{ChangesFrom, Item, TokenError, WatchToken};
 use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use snafu::OptionExt;
+use snafu::{OptionExt, ensure};
 
 use crate::client::Client;
 use crate::error::*;
+use crate::scan::ScanOptions;
 use crate::watch::source::{Arrival, Fetch, Source};
 
 pub use cuts::{Cut, Cuts};
@@ -63,6 +64,8 @@ pub enum WatchFrom {
     Start,
     /// After all changes up to this entry time.
     Time(Timestamp),
+    /// After this revision. The range must lie on one shard.
+    Revision(Revision),
     /// After the changes that an earlier watch has told: [`Watch::token`]. The token brings its range.
     Token(WatchToken),
 }
@@ -110,6 +113,22 @@ impl Client {
         Ok(watch)
     }
 
+    /// Returns the keys of a range as of one moment, and a watch that tells every later change. For more keys than fit into
+    /// memory, or a watch with options, see [`crate::Scan::watch_token`].
+    pub async fn watch_from_scan(
+        &self,
+        range: impl Into<KeyRange>,
+    ) -> Result<(Vec<Item>, Watch), RequestError> {
+        let (range, mut items) = (range.into(), vec![]);
+        let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+        let mut scan = self.scan_stream(range.clone(), options).await?;
+        while let Some(page) = scan.next_page().await? {
+            items.extend(page);
+        }
+        let from = WatchFrom::Token(scan.watch_token().context(ProtocolSnafu)?);
+        Ok((items, self.watch(range, WatchOptions { from, ..WatchOptions::default() }).await?))
+    }
+
     /// Returns the place in the changes of each shard at which to begin, and the range, which a token brings.
     fn places(
         &self,
@@ -120,6 +139,10 @@ impl Client {
             WatchFrom::Now => ChangesFrom::Now,
             WatchFrom::Start => ChangesFrom::Start,
             WatchFrom::Time(time) => ChangesFrom::Time(*time),
+            WatchFrom::Revision(revision) => {
+                ensure!(self.shards_of(&range).len() == 1, RevisionOfManySnafu);
+                ChangesFrom::After(*revision)
+            }
             WatchFrom::Token(token) => {
                 let (range, told) = token.clone().open(self.cluster_id()).map_err(Invalid::from)?;
                 let shards = told.iter().map(|(shard, _)| *shard);

@@ -83,6 +83,7 @@ pub enum BackupCommand {
 
 /// `aspen backup follow`
 #[derive(Debug, Args)]
+#[command(after_help = BACKUP_HELP)]
 pub struct Follow {
     /// The folder of the backup: a new one, or that of an earlier run, which this one goes on with.
     pub folder: PathBuf,
@@ -125,6 +126,7 @@ pub struct FromNode {
 
 /// `aspen backup check`
 #[derive(Debug, Args)]
+#[command(after_help = BACKUP_HELP)]
 pub struct Check {
     /// The folder of the backup.
     pub folder: PathBuf,

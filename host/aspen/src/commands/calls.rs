@@ -45,9 +45,14 @@ pub struct Call {
     pub json: bool,
 }
 
+const QUERY_HELP: &str = "\
+Examples:
+  aspen query bank balance ada --key account/ada            the present balance
+  aspen query bank balance ada --key account/ada --at 10m   the balance of ten minutes ago";
+
 /// `aspen query`
 #[derive(Debug, Args)]
-#[command(after_help = ARGUMENTS_HELP)]
+#[command(after_help = format!("{QUERY_HELP}\n\n{ARGUMENTS_HELP}"))]
 pub struct Query {
     /// The component's name, or sha256: and its hash or the beginning of the hash.
     pub name: String,

@@ -4,31 +4,38 @@ use std::pin::pin;
 use std::time::Duration;
 
 use aspen_client::{
-    Cause, Change, ChangeLogStatus, ChangeSet, Client, Cut, Cuts, Image, Key, KeyRange, LeaseId,
-    RequestError, Retention, Timestamp, WatchFrom, WatchOptions, WatchToken,
+    At, Cause, Change, ChangeLogStatus, ChangeSet, Client, Cut, Cuts, Image, Key, KeyRange,
+    LeaseId, RequestError, Retention, WatchFrom, WatchOptions, WatchToken,
 };
 use aspen_core::key::escape;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::serving::stop_signal;
-use crate::commands::values::{bytes, duration, key, past, prefix};
+use crate::commands::values::{at, bytes, duration, key, prefix};
 use crate::failure::Failure;
 use crate::print::{bytes_json, exact_time, print_on, say, size, time, vals};
 use crate::txn_print::print_ms;
 
+const WATCH_HELP: &str = "\
+Examples:
+  aspen watch order/                       every change of these keys, from now on
+  aspen watch order/ --from 10m --before   the last ten minutes first, with the values before
+  aspen watch --cuts --json                everything, in consistent cuts, for a program";
+
 /// `aspen watch`
 #[derive(Debug, Args)]
+#[command(after_help = WATCH_HELP)]
 pub struct Watch {
     /// Only keys that begin with this, written as a key.
     #[arg(allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: Option<KeyRange>,
-    /// Begin at `start`, the oldest change that is kept; at 10m (so long ago) or 2030-01-31T08:00:00Z; or at the token
-    /// of an earlier watch, which brings its prefix [default: now].
+    /// Begin at `start`, the oldest change that is kept; at 10m (so long ago) or 2030-01-31T08:00:00Z; after r42, a revision, if
+    /// the keys lie on one shard; or at the token of an earlier watch, which brings its prefix [default: now].
     #[arg(long, value_name = "PLACE", value_parser = place)]
     pub from: Option<WatchFrom>,
     /// Print the value before each change too.
-    #[arg(long)]
+    #[arg(long, visible_alias = "prev")]
     pub before: bool,
     /// Leave the values out.
     #[arg(long)]
@@ -46,8 +53,13 @@ pub struct Watch {
     pub json: bool,
 }
 
+const VERSIONS_HELP: &str = "\
+Examples:
+  aspen versions order/7   each change of the key, with its time and its cause";
+
 /// `aspen versions`
 #[derive(Debug, Args)]
+#[command(after_help = VERSIONS_HELP)]
 pub struct Versions {
     /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
@@ -57,8 +69,14 @@ pub struct Versions {
     pub json: bool,
 }
 
+const RETAIN_HELP: &str = "\
+Examples:
+  aspen retention                         the changes that each shard keeps
+  aspen retention --time 6h --size 1GiB   keep more";
+
 /// `aspen retention`
 #[derive(Debug, Args)]
+#[command(after_help = RETAIN_HELP)]
 pub struct Retain {
     /// Keep the changes of this time: 30m, 2h, 7d; 0 keeps none.
     #[arg(long, value_name = "TIME", value_parser = duration)]
@@ -79,8 +97,10 @@ fn place(text: &str) -> Result<WatchFrom, String> {
         let token = text.parse::<WatchToken>();
         return token.map(WatchFrom::Token).map_err(|error| error.to_string());
     }
-    let ms = past(text).map_err(|error| format!("{error}, `start`, or a token"))?;
-    Ok(WatchFrom::Time(Timestamp::new(ms)))
+    Ok(match at(text).map_err(|error| format!("{error}; also `start`, or a token"))? {
+        At::Time(time) => WatchFrom::Time(time),
+        At::Revision(revision) => WatchFrom::Revision(revision),
+    })
 }
 
 /// The time without a change after which the place of a watch is told as JSON: the place of the last change may be

@@ -36,8 +36,14 @@ pub struct Put {
     pub json: bool,
 }
 
+const GET_HELP: &str = "\
+Examples:
+  aspen get order/7            the present value
+  aspen get order/7 --at 10m   the value of ten minutes ago";
+
 /// `aspen get`
 #[derive(Debug, Args)]
+#[command(after_help = GET_HELP)]
 pub struct Get {
     /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
@@ -74,8 +80,14 @@ pub struct Delete {
     pub json: bool,
 }
 
+const SCAN_HELP: &str = "\
+Examples:
+  aspen scan order/            the keys with this prefix
+  aspen scan order/ --at 10m   the same, as they were ten minutes ago";
+
 /// `aspen scan`
 #[derive(Debug, Args)]
+#[command(after_help = SCAN_HELP)]
 pub struct Scan {
     /// Only keys that begin with this, written as a key.
     #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]

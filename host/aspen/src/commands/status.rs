@@ -11,7 +11,7 @@
 //! s0     n1      1            41          0      65 kB        12  0f3a...           n1 n2 n3
 //! ```
 //!
-//! The room on the disks follows (`disk_use.rs`).
+//! The horizon of the change logs follows, and the room on the disks (`disk_use.rs`).
 //!
 //! Promises exit code 1 if something is wrong. A shard that has no leader for the moment of an election is
 //! looked at again. A shard's line comes from its leader, or if none leads from the replica that applied
@@ -27,14 +27,14 @@ use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use clap::Args;
 use serde_json::{Value as Json, json};
-use tokio_real::time::sleep;
+use tokio_real::time::{sleep, timeout};
 
 use crate::commands::connect::{Answers, answers, one_look};
 use crate::commands::diagnosis::Diagnosis;
 use crate::commands::disk_use;
 use crate::commands::values::interval;
 use crate::failure::Failure;
-use crate::print::{say, size};
+use crate::print::{say, size, time};
 
 /// `aspen status`
 #[derive(Debug, Args)]
@@ -96,6 +96,9 @@ async fn look(client: &Client, options: &Status) -> Result<(), Failure> {
         }
         false => {
             print(&diagnosis, options.shards)?;
+            if diagnosis.problems().is_empty() {
+                print_horizon(client).await?;
+            }
             let named = |at: &PeerAddr| asked.iter().find(|(address, _)| address == at);
             disk_use::print(client, |at| Some(named(at)?.1.as_ref().ok()?.node)).await?;
         }
@@ -154,6 +157,17 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
         say(&format!("{} shards have a leader; --shards lists them", shards.len() - shown.len()))?;
     }
     old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| say(&format!("\n{line}")))
+}
+
+/// Prints the moment since which all shards keep their changes; nothing if a leader is gone meanwhile.
+async fn print_horizon(client: &Client) -> Result<(), Failure> {
+    let Ok(Ok(logs)) = timeout(ELECTION_WAIT, client.change_logs()).await else { return Ok(()) };
+    let pruned = logs.iter().filter(|(_, log)| log.horizon.get() > 0);
+    let since = pruned.map(|(_, log)| log.horizon_time).max().map_or("the beginning".into(), time);
+    match logs.iter().all(|(_, log)| log.retention.is_on()) {
+        true => say(&format!("\nchanges are kept since {since}")),
+        false => say("\nchanges are not kept: see aspen retention"),
+    }
 }
 
 /// Returns a line about profiles if a shard has an old one: usually all shards have the newest.

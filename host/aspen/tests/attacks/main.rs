@@ -22,3 +22,4 @@ mod nodes;
 mod pauses;
 mod relay;
 mod upgrade;
+mod watchers;

@@ -3,6 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
+use aspen_core::limits::LEASE_KEYS_MAX;
+use serde_json::Value as Json;
+
 use crate::server::{aspen, told};
 use crate::txn::Node;
 
@@ -25,6 +28,8 @@ fn process_watch_tells_changes_and_goes_on_with_its_token() {
     let token = token.expect(&note);
     let (_, output, _) = node.run(&["watch", "--from", token, "--commits", "1", "--before"]);
     assert_eq!(timeless(&output), ["s0 r3 delete a (was 2)"]);
+    assert_eq!(node.run(&["watch", "--from", "r2", "--commits", "1", "--prev"]).1, output);
+    node.fails("watch --from r99", 1, "was never at r99");
     let args = ["watch", "b/", "--from", "1h", "--commits", "1", "--json", "--keys-only"];
     let line = node.ok(&args);
     for part in [
@@ -47,6 +52,8 @@ fn process_watch_tells_cuts_of_all_shards() {
     let node = Node::start(3);
     node.ok(&["txn", "set a 1", "set b 1", "set c 1"]);
     node.ok(&["put", "a", "2"]);
+    let (code, _, errors) = node.run(&["watch", "--from", "r1"]);
+    assert!(code != 0 && errors.contains("give a time"), "{errors}");
     let (code, output, _) = node.run(&["watch", "--cuts", "--from", "start", "--timeout", "2s"]);
     let lines = timeless(&output);
     assert_eq!((code, lines.last()), (0, Some(&"everything up to here")), "{output}");
@@ -110,9 +117,11 @@ fn process_past_of_a_key_is_read_until_it_is_forgotten() {
     assert!(code == 1 && errors.contains("has not come yet"), "{errors}");
     assert_eq!(node.run(&["versions", "never"]).0, 4);
 
+    assert!(node.does("status").contains("changes are kept since the beginning"));
     let kept = node.ok(&["retention"]);
     assert!(kept.starts_with("s0  keeps 1h and at most 67 MB"), "{kept}");
     assert_eq!(node.ok(&["retention", "--time", "0"]), "s0  keeps no changes");
+    assert!(node.does("status").contains("changes are not kept"));
     let off = "aspen: the change log is off: `aspen retention --time 1h` turns it on";
     for args in [&["get", "a", "--at", "r1"][..], &["versions", "a"], &["watch"]] {
         let (code, _, errors) = node.run(args);
@@ -125,6 +134,24 @@ fn process_past_of_a_key_is_read_until_it_is_forgotten() {
     node.ok(&["retention", "--time", "2h", "--size", "1GiB"]);
     let (code, _, errors) = node.run(&["get", "a", "--at", "r1"]);
     assert!(code == 1 && errors.contains("changes up to r4 are not kept any more"), "{errors}");
+    assert!(node.does("status").contains("changes are kept since 20"));
     let json = node.ok(&["retention", "--json"]);
     assert!(json.contains(r#""retention_bytes":1073741824,"retention_ms":7200000"#), "{json}");
+}
+
+#[test]
+fn process_watch_tells_the_end_of_the_largest_lease_as_one_commit() {
+    let node = Node::start(1);
+    let lease = node.does("lease grant 1h --key k --json").parse::<Json>().unwrap();
+    let lease = lease["lease"].as_str().unwrap();
+    for part in 0..8 {
+        let sets: Vec<_> = (0..LEASE_KEYS_MAX / 8)
+            .map(|key| format!("set k{part}/{key} x lease {lease}"))
+            .collect();
+        node.ok(&["txn"].into_iter().chain(sets.iter().map(String::as_str)).collect::<Vec<_>>());
+    }
+    node.does(&format!("lease revoke {lease}"));
+    let told = node.does("watch --from r8 --commits 1 --json");
+    let commit = told.lines().next().unwrap().parse::<Json>().unwrap();
+    assert_eq!(commit["changes"].as_array().unwrap().len(), LEASE_KEYS_MAX);
 }

@@ -1,6 +1,6 @@
 //! Arguments that programs give as text.
 
-use aspen_client::{Lease, LeaseId, Timestamp, WatchFrom};
+use aspen_client::{Lease, LeaseId, Revision, Timestamp, WatchFrom};
 
 use crate::failure::Failure;
 
@@ -11,8 +11,11 @@ pub fn lease(text: &str) -> Result<Lease, Failure> {
     lease.ok_or_else(|| Failure::invalid(format!("{text} is no lease")))
 }
 
-/// Reads the place at which a watch begins: `start`, milliseconds since 1970, or a token. `None`: now.
+/// Reads the place at which a watch begins: `start`, milliseconds since 1970, a revision such as `r42`, or a token. `None`: now.
 pub fn watch_from(text: Option<&str>) -> Result<WatchFrom, Failure> {
+    if let Some(revision) = text.and_then(|text| text.strip_prefix('r')?.parse().ok()) {
+        return Ok(WatchFrom::Revision(Revision::new(revision)));
+    }
     Ok(match text {
         None => WatchFrom::Now,
         Some("start") => WatchFrom::Start,

@@ -45,6 +45,8 @@ class Store(unittest.TestCase):
             self.assertEqual(client.query("bank", "balance", "ada", key="account/ada"), 100)
             changes = next(client.watch("a", start="start")).changes
             self.assertEqual([change.key for change in changes], [b"a"])
+            client.put("{one}b", "2")
+            self.assertEqual(next(client.watch("{one}", start="r0")).changes[0].key, b"{one}b")
 
     def test_folder_that_cannot_be_opened_says_why(self) -> None:
         self.assertRaises(errors.InvalidRequest, aspen.open, self.folder, shards=257)

@@ -150,8 +150,8 @@ class Client:
     def watch(self, prefix: Text = "", *, start: str | int | None = None, before: bool = False) -> Watch:
         """Watches the keys that begin with ``prefix``.
 
-        ``start``: ``None`` for changes from now on, ``"start"`` for all that are kept, milliseconds since 1970, or the token of
-        an earlier watch. ``before``: give the records before the changes too.
+        ``start``: ``None`` for changes from now on, ``"start"`` for all that are kept, milliseconds since 1970, a revision
+        such as ``"r42"``, or the token of an earlier watch. ``before``: give the records before the changes too.
         """
         place = None if start is None else str(start)
         return Watch(self._inner.watch(prefix, place, before, self._loop), self._loop)

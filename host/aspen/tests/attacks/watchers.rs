@@ -1,0 +1,115 @@
+//! Watchers of one hot key: killed together with nodes, stuck, and overtaken by the retention.
+
+use std::io::{BufRead, BufReader, Read};
+use std::ops::RangeInclusive;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Duration;
+
+use aspen_client::{Client, KeyRange, RequestError, Retention, WatchFrom, WatchOptions};
+use serde_json::Value as Json;
+use tokio::task::{JoinSet, block_in_place};
+use tokio_real as tokio;
+
+use crate::nodes::{ASPEN, NODES, Nodes, PATIENCE};
+
+/// A process of `aspen watch`; killed when it is dropped.
+struct Watcher(Child, BufReader<ChildStdout>);
+
+impl Watcher {
+    fn start(nodes: &Nodes, from: &str) -> Watcher {
+        let mut command = Command::new(ASPEN);
+        command.args(["--connect", &nodes.ticket().to_string(), "watch", "--json", "--from", from]);
+        command.args(["--timeout", &format!("{}s", 3 * PATIENCE.as_secs())]);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let output = BufReader::new(child.stdout.take().unwrap());
+        Watcher(child, output)
+    }
+
+    /// Demands these versions of the key, of whose line `read` has been read. Returns the token after the last one.
+    fn tells(&mut self, read: &[u8], versions: RangeInclusive<u64>) -> String {
+        let lines =
+            read.chain(&mut self.1).lines().map(|line| line.unwrap().parse::<Json>().unwrap());
+        let (mut commits, mut token) =
+            (lines.filter(|line| line.get("changes").is_some()), String::new());
+        for version in versions {
+            let commit = block_in_place(|| commits.next()).expect("the watcher has ended");
+            assert_eq!(commit["changes"][0]["after"]["version"], version);
+            token = commit["next"].as_str().unwrap().into();
+        }
+        token
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).unwrap();
+    }
+}
+
+/// Writes the key until the result is dropped.
+fn heat(client: &Client) -> JoinSet<()> {
+    let write = |client: Client| async move {
+        loop {
+            // Done or not: the versions tell.
+            let _ = client.put("hot", [b'x'; 500]).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    (0..8).map(|_| write(client.clone())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn process_watchers_that_are_killed_or_slow_miss_nothing_while_nodes_are_killed() {
+    let mut nodes = Nodes::start().await;
+    let client = nodes.client().await;
+    let _load = heat(&client);
+    let reader = Client::connect(&nodes.ticket().to_string()).await.unwrap();
+    // One byte for each killed node: the pipe is soon full.
+    let (mut slow, mut bytes) = (Watcher::start(&nodes, "start"), [0; NODES]);
+    let (mut from, mut told) = ("start".to_string(), 0);
+    for node in 0..NODES {
+        let mut watcher = Watcher::start(&nodes, &from);
+        watcher.tells(&[], told + 1..=told + 100);
+        nodes.kill(&[node]);
+        let present = reader.get("hot").await.unwrap().unwrap().version.get();
+        (from, told) = (watcher.tells(&[], told + 101..=present + 100), present + 100);
+        slow.1.get_mut().read_exact(&mut bytes[node..=node]).unwrap();
+        nodes.restart(node);
+        nodes.ready(node);
+    }
+    slow.tells(&bytes, 1..=told);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn process_retention_that_changes_under_load_ends_a_watch_or_leaves_it_whole() {
+    let nodes = Nodes::start().await;
+    let client = Client::connect(&nodes.ticket().to_string()).await.unwrap();
+    client.put("hot", "").await.unwrap();
+    let (load, hour) = (heat(&client), Retention::default());
+    for _ in 0..3 {
+        let (items, mut watch) = client.watch_from_scan(KeyRange::all()).await.unwrap();
+        let mut version = items[0].record.version;
+        for count in 0.. {
+            match count {
+                20 => client.retain(Retention { ms: 2 * hour.ms, ..hour }).await.unwrap(),
+                100 => client.retain(Retention { ms: 0, ..hour }).await.unwrap(),
+                _ => {}
+            }
+            assert!(count < 20_000, "the watch goes on without a change log");
+            version = version.next();
+            match tokio::time::timeout(PATIENCE, watch.next()).await.unwrap() {
+                Ok(set) => assert_eq!(set.changes[0].after.as_ref().unwrap().version, version),
+                Err(RequestError::Compacted { .. }) if count >= 100 => break,
+                Err(error) => panic!("{error}"),
+            }
+        }
+        client.put("hot", "in no change log").await.unwrap();
+        client.retain(hour).await.unwrap();
+        let options =
+            WatchOptions { from: WatchFrom::Token(watch.token()), ..WatchOptions::default() };
+        let again = client.watch(KeyRange::all(), options).await;
+        assert!(matches!(again, Err(RequestError::Compacted { horizon: Some(_), .. })));
+    }
+    drop(load);
+    nodes.must_be_equal().await;
+}
