@@ -7,8 +7,12 @@ SEEDS ?= 600
 # `make demo PROFILE=dev` builds next to nothing after `make test`.
 PROFILE ?= release
 
+# With the tests, crates of others have more features. A build without the tests would compile much once more.
+ALL_PROGRAMS = --workspace --bins --tests
+DEMO_PROGRAMS = $(if $(filter dev,$(PROFILE)),$(ALL_PROGRAMS),--workspace --bin aspen --bin aspen-demo)
+
 # cargo-nextest runs tests of several programs at a time; without it cargo runs one program after another.
-TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),nextest run --workspace,test --workspace --all-targets)
+TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),nextest run --workspace,test --workspace --tests)
 
 # `CHECK=1` lints and documents our crates as they are compiled: in a clean clone sooner than `make check`.
 FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'")
@@ -16,24 +20,28 @@ FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'")
 # $(call timed,NAME,COMMAND) runs the command. Its seconds become a line of the file that STEPS names, if any.
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
-.PHONY: demo test test-all test-upgrade format check bench package image book sim guest-toolchain language-toolchains monitoring-tools
+.NOTPARALLEL:
+.PHONY: demo test test-programs test-all test-upgrade format check bench package image book sim guest-toolchain language-toolchains monitoring-tools
 
 ## demo: the main job on real input: three nodes, a function, 69,659 purchases, a killed leader
 demo: guest-toolchain
-	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace --bin aspen --bin aspen-demo)
+	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) $(DEMO_PROGRAMS))
 	@$(call timed,demo: run,target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))/aspen-demo)
 
-## test: every test; of the simulator's seeds and defects a third, with every commit another (`test-all`: all)
-test: guest-toolchain
-	@mkdir -p target; \
-	( $(call timed,tools: install (while the tests are built),$(MAKE) --no-print-directory language-toolchains monitoring-tools) ) \
-	  > target/languages.log 2>&1 & languages=$$!; \
-	$(call timed,tests: build,$(CARGO) $(TESTS) $(FLAGS) --no-run); built=$$?; \
-	wait $$languages; cat target/languages.log; exit $$built
+## test: every test; of the simulator's seeds and defects a sixth, with every commit another (`test-all`: all)
+test: test-programs
 	@$(call timed,tests: run,$(CARGO) $(TESTS) $(FLAGS))
 	@$(call timed,examples in comments,$(CARGO) test --workspace --doc $(FLAGS))
 	@$(call timed,simulator: build,$(CARGO) sim-test --no-run)
 	@$(call timed,simulator: run,$(CARGO) sim-test -- --nocapture --test-threads 1)
+
+# The programs of the tests, and the tools that they run.
+test-programs: guest-toolchain
+	@mkdir -p target; \
+	( $(call timed,tools: install (while the tests are built),$(MAKE) --no-print-directory language-toolchains monitoring-tools) ) \
+	  > target/languages.log 2>&1 & languages=$$!; \
+	$(call timed,tests: build,$(CARGO) build $(FLAGS) $(ALL_PROGRAMS)); built=$$?; \
+	wait $$languages; cat target/languages.log; exit $$built
 
 ## test-all: every test with every seed and defect
 test-all: export ASPEN_SHARE = 1/1
@@ -61,9 +69,15 @@ check: format
 	@if [ -x "$$(command -v nix-instantiate)" ]; then nix-instantiate --parse flake.nix >/dev/null; fi
 
 ## bench: every figure of docs/performance.md (built as for production, which takes long)
+## PARTS="cluster embedded" takes only these; BASE=<revision> compares their loads with that build's, in turns
 bench: guest-toolchain
+ifdef BASE
+	rm -rf target/base/source && mkdir -p target/base/source
+	git archive $(BASE) | tar xm -C target/base/source
+	cd target/base/source && $(CARGO) build --target-dir .. --profile dist --workspace --bin aspen --bin aspen-bench
+endif
 	$(CARGO) build --profile dist --workspace --lib --bin aspen --bin aspen-bench
-	target/dist/aspen-bench
+	target/dist/aspen-bench $(if $(BASE),--base target/base/dist/aspen-bench) $(PARTS)
 
 ## package: a package for Debian and its like, with the program as for production, in target/
 package:

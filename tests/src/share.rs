@@ -10,8 +10,8 @@ use std::ops::Range;
 use std::process::Command;
 use std::str::FromStr;
 
-/// Runs that it takes to run everything. Three: a run then takes a minute for seeds instead of three.
-pub const SHARES: u64 = 3;
+/// Runs that it takes to run everything. Six: a run then takes some minutes for seeds, and two of each scenario.
+pub const SHARES: u64 = 6;
 
 /// The variable of the environment that names the share: `2/3` is the second of three, `1/1` everything.
 const VARIABLE: &str = "ASPEN_SHARE";
