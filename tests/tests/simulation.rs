@@ -34,6 +34,9 @@ const ACROSS_SEEDS: Range<u64> = 1..41;
 /// needs a client that stays with a leader that was cut off.
 const DEFECT_SEEDS: Range<u64> = 1..2_001;
 
+/// The arguments under which the rules of time matter most.
+const MOMENTS: &str = "--workload moments --shards 3";
+
 /// The simulator, with the components that its runs upload, built once per test.
 struct Simulator {
     components: tempfile::TempDir,
@@ -240,6 +243,11 @@ fn simulation_backups_through_moves_partitions_and_power_failures_are_restored()
 }
 
 #[test]
+fn simulation_past_and_marks_agree_with_a_model_that_keeps_everything() {
+    Simulator::build().must_pass(&[MOMENTS], ACROSS_SEEDS);
+}
+
+#[test]
 fn simulation_finds_every_planted_defect() {
     let simulator = Simulator::build();
     println!("defects ({}):", simulator.share.variable());
@@ -273,9 +281,18 @@ fn conditions(defect: Defect) -> &'static str {
         Defect::ClaimFreshness => "--workload stale --fault partition --fault leaderisolated",
         // Small values fill no disk.
         Defect::CutByCount => "--workload large",
-        Defect::LoseChanges => "--workload watches",
-        Defect::UncheckedCursor => "--workload consumers",
-        Defect::OwnTimes => "--workload branches",
+        Defect::LoseChanges | Defect::RepeatRevision | Defect::PruneEarly => "--workload watches",
+        Defect::UncheckedCursor | Defect::CursorApart => "--workload consumers",
+        Defect::OwnTimes
+        | Defect::IgnoreVotes
+        | Defect::SlowFinish
+        | Defect::TimelessConflict
+        | Defect::EqualTime
+        | Defect::UnconfirmedMark
+        | Defect::MarkBeforeFinish
+        | Defect::MarkOvertakes => MOMENTS,
+        // Somebody must read far back, on a replica that was rebuilt.
+        Defect::SnapshotGap => "--workload moments --shards 3 --fault replicalost",
         Defect::OldPermissions => "--scenario removal",
         Defect::UnreservedQuota => "--workload quotas --shards 3",
         Defect::ManifestFirst | Defect::ForgetStart | Defect::IgnoreHole | Defect::EndLeases => {

@@ -174,6 +174,15 @@ impl Consumer {
         let place = turn.watch.token();
         let is_checked = !is_planted(Defect::UncheckedCursor);
         let effects = if is_checked { effects.read(&self.cursor, turn.version) } else { effects };
+        let effects = match is_planted(Defect::CursorApart) {
+            true => match effects.commit().await? {
+                TransactionOutcome::Committed(_) => {
+                    self.client.transaction().read(&self.cursor, turn.version)
+                }
+                conflict => return Ok(conflict),
+            },
+            false => effects,
+        };
         let effects = effects.write(&self.cursor, place.to_string());
         let outcome = effects.commit().await?;
         match &outcome {

@@ -19,8 +19,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::codec::{CodecError, decode, encode};
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
-use aspen_core::protocol::{ClusterInfo, ErrorReply, Request, Response, Timed};
+use aspen_core::protocol::{
+    ClusterInfo, ErrorReply, Outcome, OutcomeKind, Request, Response, Timed,
+};
 use aspen_net::limits::IDLE_TIMEOUT;
 use aspen_net::{Backoff, NetError, PeerAddr, Purpose, Transport};
 use bytes::Bytes;
@@ -114,6 +117,11 @@ impl Link {
 
     fn decode(&self, bytes: &[u8]) -> Result<Response, CodecError> {
         let Timed { time, message } = decode::<Timed<Response>>(bytes)?;
+        if is_planted(Defect::TimelessConflict)
+            && matches!(&message, Response::Outcome(it) if Outcome::kind_of(it) == OutcomeKind::Conflict)
+        {
+            return Ok(message);
+        }
         self.time.fetch_max(time.get(), Ordering::Relaxed);
         Ok(message)
     }

@@ -61,10 +61,7 @@ pub fn apply<S: State>(
     let mut header = state.header();
     check_runs(functions, header.profile)?;
     let before = header.clock;
-    header.clock = header.clock.max(entry.stamp);
-    if !is_planted(Defect::OwnTimes) {
-        header.clock = header.clock.max(entry.command.follows().unwrap_or_default());
-    }
+    header.clock = header.clock.max(entry.stamp).max(entry.command.follows().unwrap_or_default());
     #[cfg(madsim)]
     if is_planted(Defect::LocalClockExpiry) {
         header.clock = crate::defect::local_clock();

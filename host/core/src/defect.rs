@@ -53,7 +53,7 @@ pub enum Defect {
     LoseChanges,
     /// A worker of a consumer commits though another one has taken over.
     UncheckedCursor,
-    /// A transaction across shards has the entry time of each shard there, and no shard hears the time of another.
+    /// A transaction across shards has the entry time of each shard there, and not the time of its decision.
     OwnTimes,
     /// A node that hears of nothing serves clients by its old access list for ever.
     OldPermissions,
@@ -67,10 +67,32 @@ pub enum Defect {
     IgnoreHole,
     /// A restore lets all leases end at once.
     EndLeases,
+    /// The time of a decision does not rise to the times of the votes.
+    IgnoreVotes,
+    /// A shard finishes a transaction, and its clock does not rise to the commit time.
+    SlowFinish,
+    /// A client does not take the time that comes with a conflict.
+    TimelessConflict,
+    /// A moment counts as over when the shard has reached its millisecond.
+    EqualTime,
+    /// A leader says by its own clock that a moment is over, though it may have lost its lead.
+    UnconfirmedMark,
+    /// A moment counts as over while transactions are prepared that may commit before it.
+    MarkBeforeFinish,
+    /// A mark overtakes the changes before it.
+    MarkOvertakes,
+    /// The token of a watch lags behind, so the next watch tells revisions again.
+    RepeatRevision,
+    /// A replica deletes changes that are not behind the horizon yet.
+    PruneEarly,
+    /// A replica that gets a snapshot lacks the changes up to the snapshot, and keeps its horizon.
+    SnapshotGap,
+    /// A consumer stores its cursor after the effects, in another transaction.
+    CursorApart,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 29] = [
+    pub const ALL: [Defect; 40] = [
         Defect::AckBeforeSync,
         Defect::ApplyBeforeCommit,
         Defect::SkipReadValidation,
@@ -100,6 +122,17 @@ impl Defect {
         Defect::ForgetStart,
         Defect::IgnoreHole,
         Defect::EndLeases,
+        Defect::IgnoreVotes,
+        Defect::SlowFinish,
+        Defect::TimelessConflict,
+        Defect::EqualTime,
+        Defect::UnconfirmedMark,
+        Defect::MarkBeforeFinish,
+        Defect::MarkOvertakes,
+        Defect::RepeatRevision,
+        Defect::PruneEarly,
+        Defect::SnapshotGap,
+        Defect::CursorApart,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -134,6 +167,17 @@ impl Defect {
             Defect::ForgetStart => "forget-start",
             Defect::IgnoreHole => "ignore-hole",
             Defect::EndLeases => "end-leases",
+            Defect::IgnoreVotes => "ignore-votes",
+            Defect::SlowFinish => "slow-finish",
+            Defect::TimelessConflict => "timeless-conflict",
+            Defect::EqualTime => "equal-time",
+            Defect::UnconfirmedMark => "unconfirmed-mark",
+            Defect::MarkBeforeFinish => "mark-before-finish",
+            Defect::MarkOvertakes => "mark-overtakes",
+            Defect::RepeatRevision => "repeat-revision",
+            Defect::PruneEarly => "prune-early",
+            Defect::SnapshotGap => "snapshot-gap",
+            Defect::CursorApart => "cursor-apart",
         }
     }
 }

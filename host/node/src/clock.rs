@@ -120,7 +120,7 @@ impl ShardClock {
     /// [`CLIENT_AHEAD_MAX`].
     pub fn follow(&self, last: Timestamp, time: Timestamp) {
         let ahead = time.since(self.now(last));
-        if ahead <= CLIENT_AHEAD_MAX.as_millis() as u64 && !is_planted(Defect::OwnTimes) {
+        if ahead <= CLIENT_AHEAD_MAX.as_millis() as u64 {
             self.now(time);
         }
     }

@@ -35,7 +35,7 @@ use super::trace::Trace;
 use super::transport::{SimTransport, socket_of};
 
 /// Clients that the nodes admit.
-pub const CLIENTS: u8 = 40;
+pub const CLIENTS: u8 = 45;
 
 const CLUSTER: u128 = 0xa59e;
 

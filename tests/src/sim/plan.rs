@@ -85,7 +85,7 @@ impl Plan {
             duplicates: [0.0, 0.01, 0.1][choices.below(3) as usize],
             latency,
             skew_ms: [0, 50, 3_000][choices.below(3) as usize],
-            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 5], 3, &mut choices),
+            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 6], 3, &mut choices),
             faults: some_of(&FaultKind::ALL, 5, &mut choices),
             calm: millis([400, 1_500][choices.below(2) as usize]),
             work: millis(6_000 + choices.below(6_000)),
@@ -123,6 +123,9 @@ impl Plan {
         // Not beside large values: to copy them again and again takes long.
         if choices.below(10) == 0 && !plan.has_large_values() {
             plan.workloads.push(Workload::Restores);
+        }
+        if choices.below(10) == 0 && !plan.has_large_values() {
+            plan.workloads.push(Workload::Moments);
         }
         plan
     }
@@ -180,7 +183,7 @@ impl Plan {
 
     /// True if clients read the change logs, which must keep all changes then.
     pub fn keeps_changes(&self) -> bool {
-        let read = [Workload::Watches, Workload::Consumers, Workload::Restores];
+        let read = [Workload::Watches, Workload::Consumers, Workload::Restores, Workload::Moments];
         read.iter().any(|workload| self.workloads.contains(workload))
     }
 

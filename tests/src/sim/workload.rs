@@ -1,7 +1,7 @@
 //! The kinds of work that clients of a run do.
 //!
 //! The order of the kinds is a part of a seed's meaning: the plan picks from [`Workload::ALL`] in that
-//! order, but for the last five, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
+//! order, but for the last six, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
 
 /// A kind of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,11 +42,13 @@ pub enum Workload {
     Quotas,
     /// A backup follows the cluster and is killed again and again; some of its moments are restored.
     Restores,
+    /// Reads of the past and copies up to marks are compared with a model that keeps everything.
+    Moments,
 }
 
 impl Workload {
     /// All of them.
-    pub const ALL: [Workload; 18] = [
+    pub const ALL: [Workload; 19] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -65,5 +67,6 @@ impl Workload {
         Workload::Consumers,
         Workload::Quotas,
         Workload::Restores,
+        Workload::Moments,
     ];
 }

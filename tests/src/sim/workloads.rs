@@ -12,6 +12,7 @@ mod histories;
 mod large;
 mod leases;
 mod lists;
+mod moments;
 mod numbers;
 mod quotas;
 mod restores;
@@ -59,6 +60,7 @@ impl Workload {
             Workload::Numbers => numbers::start(site),
             Workload::Quotas => quotas::start(site),
             Workload::Restores => restores::start(site),
+            Workload::Moments => moments::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

@@ -3,6 +3,7 @@
 //! Promises that no change of the moment or before it is still to come once a watch has told the revisions of the mark.
 //! A mark costs each shard an entry of its log, unless the shard has later entries anyway.
 
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{LeaseId, Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_core::protocol::{Request, Response};
@@ -49,6 +50,7 @@ impl Mark {
 
     /// Returns whether the mark needs no later revision of this shard than the one that was told.
     pub(super) fn is_reached(&self, shard: ShardId, told: Revision) -> bool {
-        self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= told)
+        is_planted(Defect::MarkOvertakes)
+            || self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= told)
     }
 }

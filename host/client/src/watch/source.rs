@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::vec;
 
 use aspen_core::change::ChangeSet;
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
@@ -131,7 +132,9 @@ impl Source {
     /// Takes the next change set of the page.
     pub fn next(&mut self) -> Option<ChangeSet> {
         let next = self.page.next()?;
-        self.told = next.revision;
+        if !is_planted(Defect::RepeatRevision) {
+            self.told = next.revision;
+        }
         Some(next)
     }
 

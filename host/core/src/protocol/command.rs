@@ -8,6 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::defect::{Defect, is_planted};
 use crate::function::Call;
 use crate::ids::{Caller, ComponentHash, Name, ProfileId, RequestId, Revision, Timestamp, TxnId};
 use crate::key::{Key, Pattern};
@@ -139,6 +140,8 @@ impl Command {
     /// shards: entry time rises to it.
     pub fn follows(&self) -> Option<Timestamp> {
         match self {
+            Command::Decide(_) if is_planted(Defect::IgnoreVotes) => None,
+            Command::Finish(_) if is_planted(Defect::SlowFinish) => None,
             Command::Decide(Decide { decision: Decision::Commit { time, .. }, .. }) => Some(*time),
             Command::Finish(finish) => finish.time,
             _ => None,

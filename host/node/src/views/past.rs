@@ -10,6 +10,7 @@
 //! to come has a later time, unless it is of a transaction that is prepared by then (`aspen_core::two_phase`). So the
 //! shards need not know of each other, and nobody is held up.
 
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::ShardId;
 use aspen_core::ids::{Caller, Timestamp, ViewId};
 use aspen_core::key::KeyRange;
@@ -88,13 +89,17 @@ async fn passed(
     if time.since(home.now()) > CLOCK_OFF_MAX.as_millis() as u64 {
         return Err(ErrorReply::Invalid { reason: "that moment has not come yet".into() });
     }
+    let time = if is_planted(Defect::EqualTime) { time.before(1) } else { time };
     while home.now() <= time {
         sleep(std::time::Duration::from_millis(time.since(home.now()) + 1)).await;
     }
-    if home.reader.entry_time() <= time {
+    if home.reader.entry_time() <= time && !is_planted(Defect::UnconfirmedMark) {
         // It does nothing besides its stamp.
         let stamp = Command::Forget(vec![]);
         home.propose(home.encoded_entry(Caller::LOCAL, None, stamp)).await?;
+    }
+    if is_planted(Defect::MarkBeforeFinish) {
+        return Ok(());
     }
     let range = range.clone();
     let prepared = home.reader.inspect(move |_, resident, _| Ok(resident.locks.writers_in(&range)));

@@ -6,6 +6,7 @@
 
 use aspen_core::change::ChangeSet;
 use aspen_core::codec::{decode, encode};
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::view::HostError;
 use rusqlite::{Connection, OptionalExtension, Row};
@@ -49,6 +50,8 @@ fn write(db: &Connection, row: &[&ChangeSet], latest: Timestamp) -> Result<(), r
 /// Removes the oldest rows whose change sets are all of revisions up to `horizon`, up to a number that takes some
 /// tens of milliseconds: apply may wait for the flush.
 pub fn forget(db: &Connection, horizon: Revision) -> Result<(), rusqlite::Error> {
+    let horizon =
+        if is_planted(Defect::PruneEarly) { Revision::new(horizon.get() + 100) } else { horizon };
     let sql = "DELETE FROM changes WHERE last IN
         (SELECT last FROM changes WHERE last <= ?1 ORDER BY last LIMIT ?2)";
     let mut statement = db.prepare_cached(sql)?;

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::Timestamp;
 use aspen_core::key::KeyRange;
 use aspen_core::state::{ChangeLogStatus, Resident, ResidentChanges};
@@ -84,6 +85,9 @@ impl SqliteState {
 
     /// Makes the state this owner's: it came with a snapshot of another replica.
     pub fn set_owner(&mut self, owner: &Owner) -> Result<(), StateFileError> {
+        if is_planted(Defect::SnapshotGap) {
+            self.run("DELETE FROM changes")?;
+        }
         meta::put(&self.db, OWNER, owner)
     }
 
