@@ -2,17 +2,20 @@
 
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, KeyRange, Retention, Watch, WatchOptions};
-use futures::future::try_join_all;
+use aspen_client::{Client, KeyRange, Watch, WatchOptions};
+use futures::future::{join_all, try_join_all};
 use tokio::task::JoinSet;
 use tokio_real as tokio;
 
 use crate::cluster::Cluster;
+use crate::compare::median;
+use crate::dev::megabytes;
+use crate::disk;
 use crate::failure::Failure;
 use crate::load::{self, Work};
 
-/// Each way is measured this often, in turns.
-const ROUNDS: usize = 5;
+/// Turns of each cluster, of an eighth of a load's time each. Together they cover several flushes and snapshots.
+const TURNS: usize = 40;
 
 const IN_FLIGHT: usize = 256;
 
@@ -23,14 +26,14 @@ const TOLD: usize = 200;
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nchange log: {}", load::THREE_NODES);
     let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let start = |name| Cluster::start(&folder.path().join(name), 3, 1);
+    let (cluster, without) = (start("with")?, start("without")?);
+    without.run(&["retention", "--time", "0"])?;
     let runtime = load::client_runtime()?;
+    runtime.block_on(compare([&cluster, &without], bank, time))?;
+    without.stop()?;
     runtime.block_on(async {
         let client = cluster.client().await?;
-        load::open_accounts(&client, bank).await?;
-        for (what, work) in [("put", load::put as Work), ("call of a transfer", load::transfer)] {
-            compare(&client, what, work, time).await?;
-        }
         for watchers in [1, 100, 1_000, 10_000] {
             watch(&cluster, &client, watchers, time).await?;
         }
@@ -40,24 +43,42 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Prints the rate with the change log and without.
-async fn compare(client: &Client, what: &str, work: Work, time: Duration) -> Result<(), Failure> {
-    let mut rates = [vec![], vec![]];
-    for _ in 0..ROUNDS {
-        for (rates, ms) in rates.iter_mut().zip([Retention::default().ms, 0]) {
-            client.retain(Retention { ms, ..Retention::default() }).await?;
-            rates.push(load::run(client, work, IN_FLIGHT, time).await?.rate);
+/// Prints the costs of a cluster with the change log, and of one without. A flush may reach into the turn of the other cluster
+/// and flatter the rates; the CPU time counts every flush where it belongs.
+async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result<(), Failure> {
+    let clients = try_join_all(clusters.map(Cluster::client)).await?;
+    try_join_all(clients.iter().map(|client| load::open_accounts(client, bank))).await?;
+    let cpu = |side: usize| -> f64 {
+        clusters[side]
+            .cpu()
+            .iter()
+            .filter(|(part, _)| part.starts_with("node"))
+            .map(|(_, seconds)| seconds)
+            .sum()
+    };
+    let print = |what: &str, [with, without]: [f64; 2]| {
+        println!("{what:<34} {with:>8.0} with, {without:>8.0} without: {:.2}", with / without);
+    };
+    for (what, work) in [("put", load::put as Work), ("call", load::transfer)] {
+        let (before, mut counts, mut rates) = ([0, 1].map(cpu), [0.0; 2], [0.0; 2]);
+        for side in [0, 1].repeat(TURNS) {
+            let turn = load::run(&clients[side], work, IN_FLIGHT, time / 8).await?;
+            counts[side] += turn.count as f64;
+            rates[side] += turn.rate / TURNS as f64;
         }
+        print(&format!("{what}s a second"), rates);
+        print(
+            &format!("CPU of all nodes for a {what}, us"),
+            [0, 1].map(|side| (cpu(side) - before[side]) * 1e6 / counts[side]),
+        );
     }
-    client.retain(Retention::default()).await?;
-    let [with, without] = rates.map(|mut rates| {
-        rates.sort_by(f64::total_cmp);
-        rates[ROUNDS / 2]
-    });
-    let ratio = with / without;
-    println!(
-        "{what:<20} {with:>8.0}/s with, {without:>8.0}/s without: {ratio:.2} (medians of {ROUNDS})"
+    let memory = |cluster: &Cluster| megabytes(cluster.process(1).ok()?, "VmHWM");
+    print("most memory of a node, MB", clusters.map(|it| memory(it).unwrap_or(f64::NAN)));
+    print(
+        "disk of a node, MB",
+        clusters.map(|it| disk::bytes(&it.folder().join("node-1")) as f64 / 1e6),
     );
+    join_all(clients.iter().map(Client::close)).await;
     Ok(())
 }
 
@@ -69,7 +90,14 @@ async fn watch(
     watchers: usize,
     time: Duration,
 ) -> Result<(), Failure> {
-    let rate = async || Ok::<_, Failure>(load::run(client, load::put, IN_FLIGHT, time).await?.rate);
+    // The median of short runs: a flush spoils few of them.
+    let rate = async || {
+        let mut rates = vec![];
+        for _ in 0..16 {
+            rates.push(load::run(client, load::put, IN_FLIGHT, time / 16).await?.rate);
+        }
+        Ok::<_, Failure>(median(rates))
+    };
     let before = rate().await?;
     let (clients, watches) = open(cluster, watchers).await?;
     let with = (rate().await? + rate().await?) / 2.0;

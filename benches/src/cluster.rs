@@ -74,9 +74,9 @@ impl Cluster {
                 std::thread::spawn(move || Node::start(&folder).map_err(|error| error.to_string()))
             })
             .collect();
-        for start in starts {
-            let started = start.join().map_err(|_| "the start of a node failed")?;
-            cluster.nodes.push(started?);
+        // All are waited for, so that none is left running if another has failed.
+        for started in starts.into_iter().map(|start| start.join()).collect::<Vec<_>>() {
+            cluster.nodes.push(started.map_err(|_| "the start of a node failed")??);
         }
         Ok(cluster)
     }
@@ -110,6 +110,17 @@ impl Cluster {
     pub async fn client(&self) -> Result<Client, Failure> {
         let ticket = std::fs::read_to_string(self.folder.join("ticket"))?;
         Ok(Client::connect(&ticket).await?)
+    }
+
+    /// Connects clients, each with a session and its own connection to the leader: a load then measures no handshakes.
+    pub async fn warm_clients(&self, count: usize) -> Result<Vec<Client>, Failure> {
+        let mut clients = vec![];
+        for _ in 0..count {
+            let client = self.client().await?;
+            client.put("warm", "").await?;
+            clients.push(client);
+        }
+        Ok(clients)
     }
 
     /// Returns the CPU seconds so far by part: of each node, and of this process.

@@ -26,6 +26,7 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
         "\n{:<54} {:>10} {:>10} {:>7} {:>14}",
         "median of each", "before", "now", "rate", "p50"
     );
+    let mut bars = vec![];
     for (load, (rates, times)) in now {
         let Some((rates_before, times_before)) = before.remove(&load) else { continue };
         let (rate, rate_before) = (median(rates), median(rates_before));
@@ -35,8 +36,9 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
             rate / rate_before,
             time / time_before,
         );
+        bars.push((load, rate / rate_before));
     }
-    Ok(())
+    crate::plot::bars("base", "rate, as a multiple of the earlier build's", &bars)
 }
 
 /// Runs a program once and adds the figures of its loads.

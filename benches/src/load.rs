@@ -198,14 +198,7 @@ pub fn three_nodes(bank: &[u8], time: Duration) -> Result<(), Failure> {
     measure(transfer_name, transfer, &in_flight(1), "durable")?;
     let call_cpu = measure(transfer_name, transfer, &in_flight(256), "durable")?;
     measure(transfer_name, transfer, &in_flight(1024), "durable")?;
-    let connect = async {
-        let mut clients = vec![];
-        for _ in 0..256 {
-            clients.push(cluster.client().await?);
-        }
-        Ok::<_, Failure>(clients)
-    };
-    let clients = runtime.block_on(connect)?;
+    let clients = runtime.block_on(cluster.warm_clients(256))?;
     let many_cpu = measure("put, each over its connection", put, &clients, "durable")?;
     let leader = runtime.block_on(cluster.leader(&client))?;
     println!("\nCPU time at 256 in flight, microseconds (leader: node {leader})");

@@ -14,6 +14,7 @@ mod churn;
 mod clients;
 mod cluster;
 mod compare;
+mod connections;
 mod cpu;
 mod dev;
 mod disk;
@@ -26,9 +27,11 @@ mod languages;
 mod load;
 mod machine;
 mod moving;
+mod open_loop;
 mod paced;
 mod peers;
 mod plot;
+mod redis;
 mod scale;
 mod scan;
 mod shards;
@@ -40,6 +43,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::Failure;
 
@@ -85,6 +89,12 @@ enum Part {
     Strangers,
     /// Puts, gets and watches in turns with etcd, if it is installed.
     Peers,
+    /// Calls on an embedded node in turns with Redis, if it is installed.
+    Redis,
+    /// Transfers at fixed rates, and their latencies.
+    OpenLoop,
+    /// Many clients that connect at once, with one ticket and with a ticket each.
+    Connections,
     /// Transactions on three nodes, with and without contention.
     Transactions,
     /// The costs of the change log, and of those who watch.
@@ -142,6 +152,9 @@ fn run(options: &Options) -> Result<(), Failure> {
     if let Some(base) = &options.base {
         return compare_with(base, options);
     }
+    // Hundreds of clients have some sockets each. If the limit stays, only their loads fail.
+    let files = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
     machine::measure()?;
     if options.only.contains(&Part::Attacks) {
         attacks::measure()?;
@@ -233,6 +246,15 @@ fn measure_clients(
     }
     if wanted(Part::Peers) {
         peers::measure(time)?;
+    }
+    if wanted(Part::Connections) {
+        connections::measure(time)?;
+    }
+    if wanted(Part::Redis) {
+        redis::measure(bank, time)?;
+    }
+    if wanted(Part::OpenLoop) {
+        open_loop::measure(bank, time)?;
     }
     if wanted(Part::Access) { access::measure(time) } else { Ok(()) }
 }

@@ -7,19 +7,20 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use aspen_client::Client;
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 
 use crate::cluster::Cluster;
 use crate::compare::median;
 use crate::failure::Failure;
-use crate::{changes, load};
+use crate::{changes, load, plot};
 
 const TURNS: usize = 3;
 
 /// The loads: their kind, the requests in flight or the watches, and the connections.
-const LOADS: [(&str, usize, usize); 8] = [
+const LOADS: [(&str, usize, usize); 9] = [
     ("put", 1, 1),
     ("put", 256, 1),
+    ("put", 1_024, 1),
     ("put", 256, 256),
     ("get", 1, 1),
     ("get", 256, 1),
@@ -28,10 +29,10 @@ const LOADS: [(&str, usize, usize); 8] = [
     ("watch", 10_000, 10),
 ];
 
-/// The members of etcd; killed however this ends.
-struct Etcd(Vec<Child>);
+/// The processes of another store; killed however this ends.
+pub struct Servers(pub Vec<Child>);
 
-impl Drop for Etcd {
+impl Drop for Servers {
     fn drop(&mut self) {
         for member in &mut self.0 {
             // Ended already: then there is nothing to kill.
@@ -55,6 +56,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let _etcd = start_etcd(folder.path())?;
     let cluster = Cluster::start(&folder.path().join("aspen"), 3, 1)?;
     let runtime = load::client_runtime()?;
+    let mut bars = vec![];
     for load @ (kind, count, connections) in LOADS {
         let mut figures: [Vec<f64>; 4] = Default::default();
         for _ in 0..TURNS {
@@ -66,11 +68,14 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
             "{kind:<5} {count:>5} over {connections:>3} connections: p50 {:.2}x ({p50:.2}, {its_p50:.2} ms)",
             p50 / its_p50
         );
+        let speed = if kind == "watch" { its_p50 / p50 } else { rate / its_rate };
+        bars.push((format!("{kind}, {count} over {connections} connections"), speed));
         match kind {
             "watch" => println!(),
             _ => println!(", rate {:.2}x ({rate:.0}, {its_rate:.0}/s)", rate / its_rate),
         }
     }
+    plot::bars("etcd", "speed, as a multiple of etcd's", &bars)?;
     cluster.stop()
 }
 
@@ -80,7 +85,7 @@ async fn on_aspen(
     (kind, count, connections): (&str, usize, usize),
     time: Duration,
 ) -> Result<[f64; 2], Failure> {
-    let mut clients = try_join_all((0..connections).map(|_| cluster.client())).await?;
+    let mut clients = cluster.warm_clients(connections).await?;
     let figures = if kind == "watch" {
         let (watching, watches) = changes::open(cluster, count).await?;
         clients.extend(watching);
@@ -113,10 +118,10 @@ fn client_address(member: u8) -> String {
     format!("127.0.0.1:2379{member}")
 }
 
-fn start_etcd(folder: &Path) -> Result<Etcd, Failure> {
+fn start_etcd(folder: &Path) -> Result<Servers, Failure> {
     let peer = |member| format!("http://127.0.0.1:2380{member}");
     let all = [1, 2, 3].map(|member| format!("{member}={}", peer(member))).join(",");
-    let mut members = Etcd(vec![]);
+    let mut members = Servers(vec![]);
     for member in 1..=3 {
         let (peer, client) = (peer(member), format!("http://{}", client_address(member)));
         let mut etcd = Command::new("etcd");

@@ -17,11 +17,29 @@ pub fn write(name: &str, end: &str, series: &[(&str, Vec<f64>)]) -> Result<(), F
 "##
         )
     };
-    let (width, panels) =
-        (series.len() * 300, series.iter().enumerate().map(panel).collect::<String>());
+    save(name, (series.len() * 300, 210), series.iter().enumerate().map(panel).collect())
+}
+
+/// Writes one bar for each value, with its label.
+pub fn bars(name: &str, title: &str, bars: &[(String, f64)]) -> Result<(), Failure> {
+    let most = bars.iter().map(|(_, value)| *value).fold(f64::MIN_POSITIVE, f64::max);
+    let digits = if most < 100.0 { 2 } else { 0 };
+    let mut shapes = format!(r#"<text x="320" y="16">{title}</text>"#);
+    for (row, (label, value)) in (1..).zip(bars) {
+        let (top, width) = (4 + 22 * row, 480.0 * value / most);
+        shapes += &format!(
+            r##"<g transform="translate(320 {top})"><text x="-8" y="13" text-anchor="end">{label}</text>
+<rect width="{width:.0}" height="16" fill="#2a78d6"/><text x="{width:.0}" dx="6" y="13">{value:.digits$}</text></g>
+"##
+        );
+    }
+    save(name, (900, 30 + 22 * bars.len()), shapes)
+}
+
+fn save(name: &str, (width, height): (usize, usize), shapes: String) -> Result<(), Failure> {
     let svg = format!(
-        r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} 210" font-family="sans-serif" font-size="13" fill="#888">
-{panels}</svg>
+        r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="13" fill="#888">
+{shapes}</svg>
 "##
     );
     let file = format!("target/plots/{name}.svg");

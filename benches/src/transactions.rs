@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Consistency, Expectation, Key, Record, TransactionBuilder, TransactionOutcome, Val,
-    Value, WriteCommand, WriteError,
+    Client, Consistency, Expectation, Key, KeyRange, Record, ScanOptions, TransactionBuilder,
+    TransactionOutcome, Val, Value, WriteCommand, WriteError,
 };
 
 use crate::cluster::Cluster;
@@ -15,6 +15,9 @@ use crate::load::{self, Done, Work};
 
 /// Accounts, as in the figures of other systems.
 const ACCOUNTS: u64 = 100_000;
+
+/// The first balance of an account.
+const CENTS: u64 = 1 << 40;
 
 /// Skew of the contended load: the busiest account has 38% of the picks.
 const ZIPF_EXPONENT: f64 = 1.5;
@@ -29,26 +32,32 @@ fn uniform(n: u64) -> (u64, u64) {
     (from, (from + 1 + load::spread(n + (1 << 40)) % (ACCOUNTS - 1)) % ACCOUNTS)
 }
 
-/// Two different accounts, each drawn by Zipf's law.
 fn skewed(n: u64) -> (u64, u64) {
-    let from = zipf(load::spread(2 * n));
-    let to = zipf(load::spread(2 * n + 1));
-    if from == to { (from, (to + 1) % ACCOUNTS) } else { (from, to) }
+    static ZIPF: OnceLock<Zipf> = OnceLock::new();
+    ZIPF.get_or_init(|| Zipf::new(ZIPF_EXPONENT)).pair(n)
 }
 
-/// Account `k` with probability proportional to (k + 1)^-1.5, by inversion of the cumulated sum.
-fn zipf(random: u64) -> u64 {
-    static CUMULATED: OnceLock<Vec<f64>> = OnceLock::new();
-    let cumulated = CUMULATED.get_or_init(|| {
+/// Zipf's law: account `k` is drawn with a probability proportional to (k + 1)^-exponent. Holds the cumulated sums.
+pub struct Zipf(Vec<f64>);
+
+impl Zipf {
+    pub fn new(exponent: f64) -> Zipf {
         let mut sum = 0.0;
         let next = |k: u64| {
-            sum += ((k + 1) as f64).powf(-ZIPF_EXPONENT);
+            sum += ((k + 1) as f64).powf(-exponent);
             sum
         };
-        (0..ACCOUNTS).map(next).collect()
-    });
-    let at = random as f64 / u64::MAX as f64 * cumulated[cumulated.len() - 1];
-    (cumulated.partition_point(|sum| *sum < at) as u64).min(ACCOUNTS - 1)
+        Zipf((0..ACCOUNTS).map(next).collect())
+    }
+
+    /// Returns the two different accounts of request `n`.
+    pub fn pair(&self, n: u64) -> (u64, u64) {
+        let [from, to] = [2 * n, 2 * n + 1].map(|n| {
+            let at = load::spread(n) as f64 / u64::MAX as f64 * self.0[self.0.len() - 1];
+            (self.0.partition_point(|sum| *sum < at) as u64).min(ACCOUNTS - 1)
+        });
+        if from == to { (from, (to + 1) % ACCOUNTS) } else { (from, to) }
+    }
 }
 
 fn balance(record: &Option<Record>) -> Result<u64, Failure> {
@@ -77,7 +86,8 @@ async fn optimistic(client: Client, (from, to): (u64, u64)) -> Result<(), Failur
     }
 }
 
-async fn function(client: Client, (from, to): (u64, u64)) -> Result<(), Failure> {
+/// Moves one cent by a call.
+pub async fn function(client: Client, (from, to): (u64, u64)) -> Result<(), Failure> {
     let name = |n: u64| Val::from(format!("{n:08}"));
     client.call("bank", "transfer", "account", &[name(from), name(to), 1u64.into()]).await?;
     Ok(())
@@ -122,10 +132,23 @@ fn contended_call(client: Client, n: u64) -> Done {
     Box::pin(function(client, skewed(n)))
 }
 
-async fn fill(client: &Client) -> Result<(), Failure> {
+/// Fails unless the accounts have as much money as at their opening.
+pub async fn audit(client: &Client) -> Result<(), Failure> {
+    let accounts = client.scan(KeyRange::prefix("account/"), ScanOptions::default()).await?;
+    let sum =
+        accounts.into_iter().map(|item| balance(&Some(item.record))).sum::<Result<u64, _>>()?;
+    if sum == ACCOUNTS * CENTS {
+        Ok(())
+    } else {
+        Err(format!("the accounts have {sum} cents").into())
+    }
+}
+
+/// Opens the accounts.
+pub async fn fill(client: &Client) -> Result<(), Failure> {
     let accounts: Vec<u64> = (0..ACCOUNTS).collect();
     for part in accounts.chunks(1000) {
-        let set = |t: TransactionBuilder, n: &u64| t.write(account(*n), (1u64 << 40).to_le_bytes());
+        let set = |t: TransactionBuilder, n: &u64| t.write(account(*n), CENTS.to_le_bytes());
         let transaction = part.iter().fold(TransactionBuilder::new(), set);
         client.write(transaction.build()?).await?;
     }
@@ -150,6 +173,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         load::print(what, clients, how, &measured);
         Ok::<f64, Failure>(measured.rate)
     };
+    one("get, then one-key transaction", swap, 1, "uniform")?;
     let (mut transactions, mut swaps) = (0.0, 0.0);
     // In turns, so that a machine that changes its speed changes both.
     for _ in 0..2 {
