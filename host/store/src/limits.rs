@@ -114,7 +114,8 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 
 /// Memory for writes that are applied but not in the file: some ten thousand small entries. A flush then
 /// writes each page of the file once for many of them, and a start after a crash applies them
-/// again within about a second. A shard takes at most twice this and a batch.
+/// again within about a second. A shard takes at most twice this and a batch. Its encoded change sets have
+/// the same bound once more; those that a watch has read are also kept decoded.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
 /// Memory that a buffered record, outcome or alias takes in addition to its own bytes: its place in a

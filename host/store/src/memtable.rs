@@ -12,6 +12,7 @@
 //! Leaves out the file below (`buffer/overlay.rs`) and the flush to it (`buffer/flusher.rs`). The change sets of the same
 //! writes are in `memtable/change_tail.rs`.
 
+mod change_batch;
 mod change_tail;
 
 use std::collections::{BTreeMap, btree_map};
@@ -23,7 +24,8 @@ use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::{Alias, Record};
 use bytes::Bytes;
 
-pub use change_tail::{ChangeBatch, ChangeTail};
+pub use change_batch::ChangeBatch;
+pub use change_tail::{ChangeBatches, ChangeTail};
 
 /// The writes of some entries that follow each other.
 #[derive(Clone, Debug, Default)]

@@ -23,8 +23,10 @@ use rusqlite::Connection;
 
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
-use crate::limits::{ALIAS_CACHE_MAX, BATCH_CACHE_BYTES_MAX, RECORD_OVERHEAD_BYTES};
-use crate::memtable::{Memtable, Memtables};
+use crate::limits::{
+    ALIAS_CACHE_MAX, BATCH_CACHE_BYTES_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES,
+};
+use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView, StateFileError};
 use crate::sync::lock;
 use crate::types::{LogId, StoredMembership};
@@ -36,8 +38,9 @@ pub struct BufferedState {
     db: Connection,
     is_reading: Cell<bool>,
     batch: Memtable,
-    /// The change sets of the batch.
-    changes: Vec<ChangeSet>,
+    /// The change sets of the batch: those that fill rows of the file, and the rest.
+    changes: ChangeBatches,
+    open_changes: ChangeBatch,
     /// The digest after each entry of the batch.
     digests: Vec<(u64, Digest)>,
     /// The memtables under the batch.
@@ -50,6 +53,7 @@ pub struct BufferedState {
     membership: StoredMembership,
     resident: Resident,
     unwritten_bytes: usize,
+    unwritten_change_bytes: usize,
 }
 
 #[derive(Default)]
@@ -70,6 +74,7 @@ impl BufferedState {
             is_reading: Cell::default(),
             batch: Memtable::default(),
             changes: vec![],
+            open_changes: ChangeBatch::default(),
             digests: vec![],
             below: Memtables::default(),
             read: RefCell::default(),
@@ -78,6 +83,7 @@ impl BufferedState {
             membership: file.membership().clone(),
             resident: file.take_resident(),
             unwritten_bytes: 0,
+            unwritten_change_bytes: 0,
         })
     }
 
@@ -98,9 +104,10 @@ impl BufferedState {
         &self.membership
     }
 
-    /// Returns the bytes of memory of the writes that were applied and not handed to a flush.
+    /// Returns the bytes of memory of the writes that were applied and not handed to a flush, or those of their
+    /// change sets if these are more. With the sum, the change log would make every page of records be written more often.
     pub fn unwritten_bytes(&self) -> usize {
-        self.unwritten_bytes
+        self.unwritten_bytes.max(self.unwritten_change_bytes)
     }
 
     /// Starts a batch.
@@ -133,6 +140,7 @@ impl BufferedState {
         }
         // The newest memtable is not shared any more, so it takes the batch in without a copy.
         self.below = Memtables::default();
+        self.close_changes();
         let (batch, changes) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.changes));
         let digests = self.digests.drain(..);
         lock(&self.live).commit(batch, changes, digests, self.progress, &self.resident);
@@ -142,7 +150,7 @@ impl BufferedState {
     /// Hands out everything that no flush has written yet, between two batches.
     pub fn flush(&mut self) -> Flush {
         assert!(self.batch.is_empty(), "a flush holds whole batches");
-        self.unwritten_bytes = 0;
+        (self.unwritten_bytes, self.unwritten_change_bytes) = (0, 0);
         let (memtables, changes) = lock(&self.live).begin_flush();
         Flush {
             memtables,
@@ -161,6 +169,13 @@ impl BufferedState {
             begin.map_err(|error| HostError::new("starting to read", error))?;
         }
         Ok(&self.db)
+    }
+
+    fn close_changes(&mut self) {
+        if let Some(batch) = self.open_changes.take() {
+            self.unwritten_change_bytes += batch.bytes() + RECORD_OVERHEAD_BYTES;
+            self.changes.push(Arc::new(batch));
+        }
     }
 
     fn overlay(&self) -> Result<OverlayView<'_>, HostError> {
@@ -278,8 +293,10 @@ impl State for BufferedState {
     }
 
     fn log_changes(&mut self, set: ChangeSet) {
-        self.unwritten_bytes += set.bytes();
-        self.changes.push(set);
+        self.open_changes.push(&set);
+        if self.open_changes.bytes() >= CHANGE_ROW_BYTES {
+            self.close_changes();
+        }
     }
 
     fn header(&self) -> Header {

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::memtable::{ChangeBatch, Memtables};
+use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
 use crate::state::{Flush, Moved, SqliteState, StateFile, tidy};
 use crate::types::LogId;
@@ -38,7 +38,7 @@ enum FileWork {
 }
 
 /// The writes of a flush.
-type Written = (Memtables, Arc<Vec<ChangeBatch>>);
+type Written = (Memtables, Arc<ChangeBatches>);
 
 /// The result of work on the file.
 pub enum FileResult {

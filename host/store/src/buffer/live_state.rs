@@ -15,13 +15,12 @@
 
 use std::sync::Arc;
 
-use aspen_core::change::ChangeSet;
 use aspen_core::digest::Digest;
 use aspen_core::ids::Timestamp;
 use aspen_core::state::{ChangeLogStatus, Header, Resident};
 
 use super::digests::DigestRing;
-use crate::memtable::{ChangeBatch, ChangeTail, Memtable, Memtables};
+use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables};
 use crate::state::{Progress, SqliteState, StateFile};
 use crate::types::LogId;
 
@@ -88,13 +87,13 @@ impl LiveState {
     pub fn commit(
         &mut self,
         batch: Memtable,
-        changes: Vec<ChangeSet>,
+        changes: ChangeBatches,
         digests: impl Iterator<Item = (u64, Digest)>,
         progress: Progress,
         resident: &Resident,
     ) {
         self.memtables.push(batch, self.immutable);
-        self.changes.push(changes);
+        self.changes.extend(changes);
         digests.for_each(|(index, digest)| self.digests.push(index, digest));
         self.status.header = progress.header;
         self.status.applied = progress.applied;
@@ -103,7 +102,7 @@ impl LiveState {
     }
 
     /// Makes all memtables immutable and returns them, with the change sets, for a flush to write them to the file.
-    pub fn begin_flush(&mut self) -> (Memtables, Arc<Vec<ChangeBatch>>) {
+    pub fn begin_flush(&mut self) -> (Memtables, Arc<ChangeBatches>) {
         assert_eq!(self.immutable, 0, "one flush at a time");
         self.immutable = self.memtables.count();
         (self.memtables.clone(), self.changes.begin_flush(self.status.header.clock))

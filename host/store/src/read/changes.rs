@@ -88,7 +88,7 @@ impl StateReader {
             }
             read_before = Some(through);
             if let Some(batches) = tail {
-                let mut sets = batches.iter().flat_map(|batch| batch.iter());
+                let mut sets = batches.iter().flat_map(|batch| batch.sets());
                 sets.all(|set| reading.take(set));
             } else {
                 let transaction = self.shared.begin_read()?;

@@ -4,8 +4,10 @@
 //! Promises that a damaged row is found when it is read. Leaves out which change sets are kept
 //! (`aspen_core::state::ChangeLog`) and those that no flush has written yet (`memtable/change_tail.rs`).
 
+use std::sync::Arc;
+
 use aspen_core::change::ChangeSet;
-use aspen_core::codec::{decode, encode};
+use aspen_core::codec::decode;
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::view::HostError;
@@ -13,24 +15,21 @@ use rusqlite::{Connection, OptionalExtension, Row};
 
 use super::checksum::{compare, damaged, sum};
 use crate::limits::{CHANGE_ROW_BYTES, FORGOTTEN_CHANGE_ROWS_MAX};
+use crate::memtable::ChangeBatch;
 
 /// Adds change sets, which follow those in the file.
-pub fn append<'a>(
-    db: &Connection,
-    sets: impl Iterator<Item = &'a ChangeSet>,
-) -> Result<(), rusqlite::Error> {
-    let mut sets = sets.peekable();
-    if sets.peek().is_none() {
+pub fn append(db: &Connection, batches: &[Arc<ChangeBatch>]) -> Result<(), rusqlite::Error> {
+    if batches.is_empty() {
         return Ok(());
     }
     let sql = "SELECT time FROM changes ORDER BY last DESC LIMIT 1";
     let latest: Option<i64> = db.prepare_cached(sql)?.query_row([], |row| row.get(0)).optional()?;
     let mut latest = Timestamp::new(latest.map_or(0, i64::cast_unsigned));
     let (mut row, mut bytes) = (vec![], 0);
-    for set in sets {
-        bytes += set.bytes();
-        latest = latest.max(set.time);
-        row.push(set);
+    for batch in batches {
+        bytes += batch.bytes();
+        latest = latest.max(batch.latest);
+        row.push(&**batch);
         if bytes >= CHANGE_ROW_BYTES {
             write(db, &row, latest)?;
             (row, bytes) = (vec![], 0);
@@ -39,9 +38,9 @@ pub fn append<'a>(
     write(db, &row, latest)
 }
 
-fn write(db: &Connection, row: &[&ChangeSet], latest: Timestamp) -> Result<(), rusqlite::Error> {
-    let Some(last) = row.last() else { return Ok(()) };
-    let (revision, time, sets) = (last.revision.get(), latest.get(), encode(&row));
+fn write(db: &Connection, row: &[&ChangeBatch], latest: Timestamp) -> Result<(), rusqlite::Error> {
+    let Some(batch) = row.last() else { return Ok(()) };
+    let (revision, time, sets) = (batch.last.get(), latest.get(), ChangeBatch::join(row));
     let sum = sum(&[&sets], &[revision, time]);
     let mut statement = db.prepare_cached("INSERT INTO changes VALUES (?1, ?2, ?3, ?4)")?;
     statement.execute((revision.cast_signed(), time.cast_signed(), sum, &sets[..])).map(|_| ())

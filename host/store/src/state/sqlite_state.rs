@@ -27,13 +27,13 @@ use super::{change_rows, records, schema};
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files::{sync_folder, sync_if_present, with_suffix};
 use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_WAIT};
-use crate::memtable::{ChangeBatch, Memtables, Merged};
+use crate::memtable::{ChangeBatches, Memtables, Merged};
 use crate::types::{LogId, StoredMembership};
 
 /// All changes of some whole batches.
 pub struct Flush {
     pub memtables: Memtables,
-    pub changes: Arc<Vec<ChangeBatch>>,
+    pub changes: Arc<ChangeBatches>,
     pub resident: ResidentChanges,
     pub progress: Progress,
     pub membership: StoredMembership,
@@ -158,7 +158,7 @@ impl SqliteState {
             }
         }
         self.resident_store.store(&self.db, resident)?;
-        change_rows::append(&self.db, changes.iter().flat_map(|batch| batch.iter()))?;
+        change_rows::append(&self.db, changes)?;
         meta::put(&self.db, PROGRESS, progress)?;
         meta::put(&self.db, MEMBERSHIP, membership)?;
         Ok(self.run("COMMIT")?)
