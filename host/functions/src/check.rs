@@ -27,6 +27,7 @@ use crate::profile::engine::features;
 
 mod counts;
 mod error;
+mod location;
 mod module;
 mod origins;
 mod signature;
@@ -88,7 +89,8 @@ fn refused(bytes: &[u8], names: &[String], source: BinaryReaderError) -> Compone
         Ok(Err(error)) => error,
         Ok(Ok(_)) => {
             let remedy = Toolchain::of(bytes).without_feature(source.message());
-            ComponentError::Feature { source, remedy }
+            let function = location::function_at(bytes, source.offset());
+            ComponentError::Feature { source, function, remedy }
         }
     }
 }
@@ -155,6 +157,8 @@ mod tests {
         let simd = "(func (drop (v128.const i64x2 0 0)))";
         made_by("rustc", simd, &["SIMD", "-C target-feature=+simd128"]);
         made_by("clang", simd, &["SIMD", "-mno-simd128"]);
+        let named = "(func $other) (func $dot_product (drop (v128.const i64x2 0 0)))";
+        made_by("clang", named, &["SIMD", "in function \"dot_product\""]);
         made_by("clang", "(memory i64 1)", &["memory64", "compile for wasm32"]);
         made_by("zig", "(memory 257)", &["16842752 bytes of memory", "zig: --stack 65536"]);
     }

@@ -6,7 +6,9 @@
 //! A module of the SDK cannot have such an export: see `export_prefix` in `guest-sdk/src/lib.rs`.
 
 use snafu::{OptionExt, Snafu, ensure};
-use wasmparser::{BinaryReaderError, ExternalKind, Operator, Parser, Payload, TypeRef};
+use wasmparser::{
+    BinaryReaderError, ExternalKind, KnownCustom, Name, Operator, Parser, Payload, TypeRef,
+};
 use wit_component::{ComponentEncoder, metadata};
 use wit_parser::{FunctionKind, WorldItem};
 
@@ -161,6 +163,8 @@ struct Facts<'a> {
     library: Vec<(u32, &'a str)>,
     /// The functions that the module's own code calls.
     called: Vec<u32>,
+    /// Functions that are called with other types than they have. The linker lets such a call trap.
+    mismatched: Vec<&'a str>,
 }
 
 impl<'a> Facts<'a> {
@@ -191,6 +195,9 @@ impl<'a> Facts<'a> {
                         }
                     }
                 }
+                Payload::CustomSection(section) => {
+                    facts.mismatched.extend(mismatched(section.as_known()))
+                }
                 _ => {}
             }
         }
@@ -214,9 +221,23 @@ impl<'a> Facts<'a> {
             };
             return ForeignImportSnafu { import: format!("{module}::{name}"), remedy }.fail();
         }
-        let replaces = self.library.iter().find(|(index, _)| self.called.contains(index));
+        let replaces = self
+            .library
+            .iter()
+            .find(|(index, name)| self.called.contains(index) || self.mismatched.contains(name));
         replaces.map_or(Ok(()), |(_, function)| ReplacesSnafu { function: *function }.fail())
     }
+}
+
+/// Returns the functions for which the linker has made a stub (lld's manual, "WebAssembly lld port", function signatures).
+fn mismatched(section: KnownCustom<'_>) -> Vec<&str> {
+    let KnownCustom::Name(parts) = section else { return vec![] };
+    let functions = parts.map_while(Result::ok).filter_map(|part| match part {
+        Name::Function(names) => Some(names),
+        _ => None,
+    });
+    let names = functions.flatten().map_while(Result::ok);
+    names.filter_map(|naming| naming.name.strip_prefix("signature_mismatch:")).collect()
 }
 
 fn is_of_library(name: &str) -> bool {
@@ -289,6 +310,7 @@ mod tests {
         let called = "(func (drop (call $f)))";
         let error = export("fmod", called).unwrap_err().to_string();
         assert!(error.starts_with("function \"fmod\" has the name of a function"), "{error}");
+        assert!(export("fmod", "(func $signature_mismatch:fmod unreachable)").is_err());
         assert!(export("fmodf", called).is_err());
         assert!(export("fmod", "").is_ok(), "bindings for C give the symbol another name");
         assert!(export("fibonacci", called).is_ok());

@@ -46,11 +46,14 @@ pub enum ComponentError {
     },
     /// The component is valid with proposals that are switched off here.
     #[snafu(display(
-        "component uses a part of WebAssembly that functions may not use: {source}; {remedy}"
+        "component uses a part of WebAssembly that functions may not use: {source}{}; {remedy}",
+        function.as_ref().map(|name| format!(", in function {name:?}")).unwrap_or_default()
     ))]
     Feature {
         /// The error of wasmparser, with the offset.
         source: BinaryReaderError,
+        /// The function at that offset, if the component has names.
+        function: Option<String>,
         /// The remedy.
         remedy: &'static str,
     },
