@@ -1,0 +1,111 @@
+#!/usr/bin/env python3
+"""Plants a random sample of mutants of aspen-store and aspen-node, all in one build. Needs cargo-mutants 27.
+
+    tests/mutants.py plant [SEED]     changes the sources, builds them, and lists the mutants
+    ASPEN_MUTANTS=7 cargo nextest run --workspace     with mutant 7; 7,12 for two at once. Likewise `cargo sim sweep`
+    ASPEN_REACHED=/tmp/reached cargo nextest run --workspace     notes which tests call the function of which mutant
+    tests/mutants.py remove           takes the mutants out of the sources
+
+cargo-mutants would compile both crates and their tests again for each mutant. Here each mutated function gets one more line,
+which chooses the mutated body at run time (Untch, Offutt and Harrold, "Mutation analysis using mutant schemata", ISSTA 1993).
+Leaves out mutants of constants, which cannot be chosen at run time.
+"""
+
+import json
+import random
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+FOLDER = ROOT / "target/mutants"
+CRATES = [ROOT / "host/store/src", ROOT / "host/node/src"]
+SAMPLE = 60
+# Many mutants do not compile.
+DRAWN = 130
+MARK = re.compile(r" // mutant (\w+)$")
+
+SWITCH = """
+fn mutant(number: usize) -> bool {
+    use std::{env::var, io::Write, sync::OnceLock};
+    static IS_ON: [OnceLock<bool>; DRAWN] = [const { OnceLock::new() }; DRAWN];
+    *IS_ON[number].get_or_init(|| {
+        if let (Ok(path), Ok(test)) = (var("ASPEN_REACHED"), var("NEXTEST_TEST_NAME")) {
+            let file = std::fs::File::options().create(true).append(true).open(path);
+            let _ = file.and_then(|mut file| file.write_all(format!("{number} {test}\\n").as_bytes()));
+        }
+        var("ASPEN_MUTANTS").is_ok_and(|list| list.split(',').any(|on| on == number.to_string()))
+    })
+}
+"""
+
+
+def draw(seed):
+    """Returns mutants of functions of the product, in random order."""
+    command = "cargo mutants --list --json --package aspen-store --package aspen-node".split()
+    mutants = json.loads(subprocess.check_output(command, cwd=ROOT))
+    return random.Random(seed).sample([it for it in mutants if it["function"] and "/sim_" not in it["file"]], DRAWN)
+
+
+def mutated_body(mutant):
+    """Returns the number of the line that opens the function's body, and the mutated body. Relies on rustfmt's layout."""
+    lines = (ROOT / mutant["file"]).read_text().splitlines(keepends=True)
+    text, function, span = "".join(lines), mutant["function"]["span"], mutant["span"]
+
+    def offset(line, column):
+        return len("".join(lines[: line - 1])) + column - 1
+
+    opens = re.compile(" " * (function["end"]["column"] - 2) + r"([^ /].*)?\{\n")
+    first = next(at for at in range(function["start"]["line"], len(lines)) if opens.fullmatch(lines[at - 1]))
+    before, after = text[offset(first + 1, 1) : offset(**span["start"])], text[offset(**span["end"]) : offset(**function["end"])]
+    return first, "{" + before + mutant["replacement"] + after
+
+
+def remove(is_removed):
+    """Removes the planted lines whose mark passes the test."""
+    for file in (file for crate in CRATES for file in crate.rglob("*.rs")):
+        lines = file.read_text().splitlines(keepends=True)
+        kept = [line for line in lines if not any(map(is_removed, MARK.findall(line)))]
+        if kept != lines:
+            file.write_text("".join(kept))
+
+
+def unviable():
+    """Builds, and returns the marks of the mutants that errors name."""
+    command = "cargo build --workspace --bins --tests --message-format json".split()
+    built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
+    messages = (json.loads(line).get("message") for line in built.stdout.splitlines())
+    errors = [message for message in messages if message and message["level"] == "error"]
+    marks = set(re.findall(r"mutants/(\d+)\.rs", json.dumps(errors)))
+    if built.returncode and not marks:
+        sys.exit("".join(error["rendered"] for error in errors))
+    return marks
+
+
+def plant(seed):
+    mutants = dict(enumerate(draw(seed)))
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    (FOLDER / "switch.rs").write_text(SWITCH.replace("DRAWN", str(DRAWN)))
+    # From the bottom up, so that the numbers of lines stay right.
+    for (line, body), number in sorted(((mutated_body(it), number) for number, it in mutants.items()), reverse=True):
+        (FOLDER / f"{number}.rs").write_text(body)
+        file = ROOT / mutants[number]["file"]
+        lines = file.read_text().splitlines(keepends=True)
+        lines.insert(line, f'if crate::mutant({number}) {{ return include!("{FOLDER}/{number}.rs"); }} // mutant {number}\n')
+        file.write_text("".join(lines))
+    for crate in CRATES:
+        with open(crate / "lib.rs", "a") as root:
+            root.write(f'include!("{FOLDER}/switch.rs"); // mutant switch\n')
+    while marks := unviable():
+        remove(lambda mark: mark in marks)
+        mutants = {number: it for number, it in mutants.items() if str(number) not in marks}
+    for number in list(mutants)[:SAMPLE]:
+        print(number, mutants[number]["name"])
+
+
+if sys.argv[1:2] not in (["plant"], ["remove"]):
+    sys.exit(__doc__)
+remove(lambda mark: True)
+if sys.argv[1] == "plant":
+    plant(int(sys.argv[2]) if sys.argv[2:] else 1)
