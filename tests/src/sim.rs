@@ -21,6 +21,7 @@
 //! Leaves out iroh, torn writes of SQLite's files, names of files that were not synced, clocks that
 //! run at different speeds. Start reading at `run.rs`; `docs/testing.md` says how to use it.
 
+mod addresses;
 mod boot;
 mod cluster;
 mod comeback;
@@ -28,6 +29,7 @@ mod disk;
 mod diverge;
 mod fault_kind;
 mod faults;
+mod folders;
 mod invariants;
 mod join;
 mod network;

@@ -313,6 +313,11 @@ fn simulation_nodes_of_two_versions_go_over_to_the_newer_profile() {
 }
 
 #[test]
+fn simulation_copied_removed_half_lost_and_moved_folders_do_no_harm() {
+    Simulator::build().must_pass(&["--scenario", "folders"], SCENARIO_SEEDS);
+}
+
+#[test]
 fn simulation_refuses_what_it_does_not_know() {
     for args in [&["run", "--defect", "none", "1"][..], &["run", "--workload", "chess", "1"]] {
         let output = Command::new(SIM).args(args).output().unwrap();

@@ -7,18 +7,16 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use aspen_core::ids::NodeId;
 use aspen_functions::CompileCheck;
 use aspen_net::{
-    BoxFuture, IrohConfig, IrohTransport, NetError, PeerAddr, Purpose, Secret, Ticket, Transport,
+    BoxFuture, IrohConfig, IrohTransport, NetError, PeerAddr, Secret, Ticket, Transport,
 };
 use aspen_node::{Clock, Timing, WasmFunctions};
 use aspen_node::{
     Folder, FolderError, Identity, NodeConfig, NodeError, NodeHandler, ShardedRaftNode,
 };
-use bytes::Bytes;
 use snafu::{ResultExt, Snafu};
 
 use crate::reach::Reach;
@@ -32,9 +30,6 @@ pub fn compile_apart(check: CompileCheck) {
     // A second call has the same check.
     let _ = COMPILE_CHECK.set(check);
 }
-
-/// The time that another process which runs as the same node may take to answer.
-const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 /// Why a server does not start.
 #[derive(Debug, Snafu)]
@@ -252,10 +247,8 @@ pub(crate) async fn must_be_alone(
     let secret = Secret::generate();
     let bind = SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, 0));
     let stranger = IrohTransport::bind(IrohConfig { secret, bind }).await?;
-    let asked = stranger.request(&known, Purpose::Client, Bytes::new(), PROBE_WAIT).await;
+    let answers = aspen_node::is_running(&known, &*stranger).await;
     stranger.close().await;
-    // Only the holder of the node's key can refuse in the name of the node.
-    let answers = matches!(asked, Ok(_) | Err(NetError::Refused { .. }));
     let reason = format!(
         "another process runs as node {id} at {}: this folder is a copy and must not be used; \
          join with an empty one",

@@ -95,7 +95,7 @@ pub use examination::{ReplicaReport, examine_folder};
 pub use folder::{Folder, Identity, replace as replace_file, secret_file};
 pub use node::{NodeHandler, ShardedRaftNode};
 pub use peer::PlacementMap;
-pub use placement::WAITS_FOR_SNAPSHOT;
+pub use placement::{WAITS_FOR_SNAPSHOT, is_running};
 pub use replay::{ReplayError, ReplayReport, replay};
 pub use replica::HeldResources;
 pub use survivor::{LogEnd, copy_survivor, log_ends, open_survivor};

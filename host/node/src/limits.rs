@@ -300,6 +300,9 @@ pub const MAP_ASK_WAIT: Duration = Duration::from_secs(2);
 /// members. The next round begins seconds later.
 pub const ADDRESSES_TOLD_MAX: usize = 64;
 
+/// The time that another process which runs as the same node may take to answer.
+pub const PROBE_WAIT: Duration = Duration::from_secs(2);
+
 /// The time for which a node that shall get a replica waits for the placement map that says so.
 pub const HOST_WAIT: Duration = Duration::from_secs(2);
 

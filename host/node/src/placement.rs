@@ -17,7 +17,7 @@ mod recover;
 mod steer;
 mod wanted;
 
-pub use address::tell_address;
+pub use address::{is_running, tell_address};
 pub use change::{change, check_invitation};
 pub use founding::{create_group, found_map, is_served};
 pub use host::{host, open_replica};

@@ -1,20 +1,23 @@
 //! Starts the product's node on a simulated machine, each time that the machine starts.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use aspen_core::ids::NodeId;
 use aspen_functions::WasmFunctions;
-use aspen_net::{PeerAddr, Transport};
+use aspen_net::{PeerAddr, PeerId, Transport};
 use aspen_node::{Clock, Identity, NodeConfig, NodeHandler, ShardedRaftNode, Timing};
 use aspen_store::Log;
 
+use super::addresses::node_address;
 use super::disk::SimDisk;
 use super::network::Network;
 use super::running_nodes::RunningNodes;
 use super::trace::Trace;
-use super::transport::SimTransport;
+use super::transport::{SimTransport, socket_of};
 
 /// Everything that a machine needs to start.
 #[derive(Clone)]
@@ -66,8 +69,19 @@ impl Boot {
         let sockets: Arc<dyn Transport> = transport.clone();
         let node =
             ShardedRaftNode::start(config, log.clone(), sockets, functions).await.map_err(text)?;
+        let placed = node.map().placement.address(id).and_then(|placed| placed.parse().ok());
+        let before = placed.filter(|placed| *placed != address);
+        if let Some(before) = before
+            && aspen_node::is_running(&before, &*self.stranger(&address).await).await
+        {
+            node.stop().await;
+            return Err("its folder is a copy".into());
+        }
         transport.serve(Arc::new(NodeHandler(node.clone())));
-        self.running.started(self.number, node.clone(), log);
+        // The copy of another machine's node is no part of the cluster that is watched.
+        if address.id == node_address(self.number).id {
+            self.running.started(self.number, node.clone(), log);
+        }
         self.trace.event(format_args!("  n{} runs as {id}", self.number));
         if self.founders[0].0 == id {
             // A failing disk, or power, may end it; the next start does it again.
@@ -75,7 +89,18 @@ impl Boot {
                 self.trace.event(format_args!("  n{}: {error}", self.number));
             }
         }
+        while before.is_some() && !node.tell_address(&[]).await {
+            madsim::time::sleep(Duration::from_secs(1)).await;
+        }
         Ok(())
+    }
+
+    /// Returns a socket beside `own`, with a key that nobody knows.
+    async fn stranger(&self, own: &PeerAddr) -> Arc<SimTransport> {
+        let addr = SocketAddr::new(socket_of(own).ip(), 1).into();
+        let address = PeerAddr { id: PeerId::from_bytes([0x80; 32]), addr };
+        let bound = SimTransport::bind(address, self.network.clone(), self.trace.clone()).await;
+        bound.expect("the address is free")
     }
 }
 

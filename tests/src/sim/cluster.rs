@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +15,7 @@ use std::time::Duration;
 use aspen_client::{Client, Options};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::protocol::ReplicaStatus;
-use aspen_net::{PeerAddr, PeerId};
+use aspen_net::PeerAddr;
 use aspen_node::{Clock, Identity, ShardedRaftNode};
 use aspen_store::sim_files;
 use madsim::net::NetSim;
@@ -24,6 +23,7 @@ use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use madsim::time::{sleep, timeout};
 
+use super::addresses::{CLIENTS, client_address, node_address};
 use super::boot::Boot;
 use super::disk::{SimDisk, Trouble};
 use super::invariants::Watch;
@@ -33,9 +33,6 @@ use super::running_nodes::RunningNodes;
 use super::scenario::Scenario;
 use super::trace::Trace;
 use super::transport::{SimTransport, socket_of};
-
-/// Clients that the nodes admit.
-pub const CLIENTS: u8 = 45;
 
 const CLUSTER: u128 = 0xa59e;
 
@@ -89,22 +86,6 @@ struct Machine {
     is_up: AtomicBool,
     leaks_clock: Arc<AtomicBool>,
     is_newer: Arc<AtomicBool>,
-}
-
-/// Returns the address of a machine's node.
-pub fn node_address(number: u8) -> PeerAddr {
-    let addr = SocketAddr::from(([10, 0, 0, number], 4000)).into();
-    PeerAddr { id: PeerId::from_bytes([number; 32]), addr }
-}
-
-/// Returns the key of a client.
-pub fn client_key(number: u8) -> PeerId {
-    client_address(number).id
-}
-
-fn client_address(number: u8) -> PeerAddr {
-    let addr = SocketAddr::from(([10, 0, 1, number], 4000)).into();
-    PeerAddr { id: PeerId::from_bytes([0xc0 + number; 32]), addr }
 }
 
 impl SimCluster {
@@ -176,7 +157,6 @@ impl SimCluster {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        assert!((1..=CLIENTS).contains(&number), "the nodes admit {CLIENTS} clients");
         let address = client_address(number);
         let handle = Handle::current();
         let machine =
@@ -384,6 +364,30 @@ impl SimCluster {
         }
         sim_files::lose_all(&machine.states).expect("the copies can be deleted");
         *lock(&machine.seat) = Some(identity);
+    }
+
+    /// Takes the node away from a machine that is down.
+    pub fn unseat(&self, number: u8) {
+        *lock(&self.machines[&number].seat) = None;
+    }
+
+    /// Gives machine `to` a copy of the folder of machine `from`, which is down: key, log and states.
+    pub fn copy_folder(&self, from: u8, to: u8) {
+        let (original, copy) = (&self.machines[&from], &self.machines[&to]);
+        copy.disk.copy_from(&original.disk);
+        sim_files::copy_folder(&original.states, &copy.states).expect("files can be copied");
+        *lock(&copy.seat) = lock(&original.seat).clone();
+        self.set_port(to, socket_of(&node_address(to)).port());
+    }
+
+    /// Lets a machine's node listen at `port` from its next start on, and returns the address.
+    pub fn set_port(&self, number: u8, port: u16) -> PeerAddr {
+        let mut socket = socket_of(&node_address(number));
+        socket.set_port(port);
+        let mut seat = lock(&self.machines[&number].seat);
+        let identity = seat.as_mut().expect("the machine has a node");
+        identity.address.addr = socket.into();
+        identity.address
     }
 
     /// Returns the newest placement map that a running node knows.

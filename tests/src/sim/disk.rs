@@ -127,6 +127,12 @@ impl SimDisk {
         *image = Image { failures: image.failures + 1, ..Image::default() };
     }
 
+    /// Takes the bytes that a reader sees of another disk; nobody may use this one.
+    pub fn copy_from(&self, other: &SimDisk) {
+        let (mut image, bytes) = (self.image(), other.image().view.clone());
+        (image.durable, image.view) = (bytes.clone(), bytes);
+    }
+
     /// Sets the durable bytes to those that are left after the failure; returns the sectors kept and lost.
     pub fn settle(&self) -> (u32, u32) {
         let mut image = self.image();

@@ -6,19 +6,19 @@
 use std::time::Duration;
 
 use aspen_client::{Client, RequestError};
+use aspen_core::ids::NodeId;
 use aspen_core::protocol::ClusterInfo;
 use madsim::time::{sleep, timeout};
 
-use super::cluster::{CONVERGE_WAIT, SimCluster, node_address};
+use super::addresses::node_address;
+use super::cluster::{CONVERGE_WAIT, SimCluster};
 use super::trace::Trace;
 
 /// Lets machine `number`, which must be down or unused, join with new disks as a new node. Goes on
 /// until it has every replica that it shall have.
 pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Trace) {
     if let Some(old) = cluster.node_id(number) {
-        until_done("removing a node", || client.remove_node(old), is_gone).await;
-        let is_out = move |info: &ClusterInfo| !info.placement.nodes.contains_key(&old);
-        until_settled("a removed node", client, is_out).await;
+        remove(client, old).await;
     }
     let (address, none) = (node_address(number), |_: &RequestError| false);
     let node = until_done("adding a node", || client.add_node(&address), none).await;
@@ -32,6 +32,13 @@ pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Tra
     let has_all = move |info: &ClusterInfo| info.placement.has_arrived(node);
     until_settled("a node without its replicas", client, has_all).await;
     trace.event(format_args!("  n{number} has its replicas"));
+}
+
+/// Removes a node from the cluster, unless it is out already.
+pub async fn remove(client: &Client, node: NodeId) {
+    until_done("removing a node", || client.remove_node(node), is_gone).await;
+    let is_out = move |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
+    until_settled("a removed node", client, is_out).await;
 }
 
 fn is_gone(error: &RequestError) -> bool {

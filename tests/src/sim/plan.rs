@@ -85,7 +85,7 @@ impl Plan {
             duplicates: [0.0, 0.01, 0.1][choices.below(3) as usize],
             latency,
             skew_ms: [0, 50, 3_000][choices.below(3) as usize],
-            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 6], 3, &mut choices),
+            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 7], 3, &mut choices),
             faults: some_of(&FaultKind::ALL, 5, &mut choices),
             calm: millis([400, 1_500][choices.below(2) as usize]),
             work: millis(6_000 + choices.below(6_000)),
@@ -127,6 +127,9 @@ impl Plan {
         if choices.below(10) == 0 && !plan.has_large_values() {
             plan.workloads.push(Workload::Moments);
         }
+        if choices.below(20) == 0 {
+            plan.workloads.push(Workload::Crowd);
+        }
         plan
     }
 
@@ -147,6 +150,8 @@ impl Plan {
                 (self.nodes, self.shards, self.work) = (5, 2, Duration::from_secs(60));
             }
             Scenario::Removal => self.work = Duration::from_secs(60),
+            // A copy asks for its original once. QUIC repeats a lost packet; the simulated network does not.
+            Scenario::Folders => (self.loss, self.work) = (0.0, Duration::from_secs(40)),
             Scenario::Comeback => {
                 (self.nodes, self.shards, self.work) = (5, 5, Duration::from_secs(20));
             }

@@ -15,7 +15,8 @@ use aspen_client::{AccessChange, Client, Options, RequestError, stale};
 use aspen_core::ids::{Caller, Name};
 use madsim::time::{Instant, sleep, timeout};
 
-use super::cluster::{CLIENTS, SimCluster, client_key};
+use super::addresses::{CLIENTS, client_key};
+use super::cluster::SimCluster;
 use super::join::until_done;
 use super::trace::Trace;
 

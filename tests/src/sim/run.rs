@@ -10,10 +10,12 @@ use bytes::Bytes;
 use madsim::net::NetSim;
 use tokio::sync::{mpsc, oneshot};
 
-use super::cluster::{CLIENTS, SimCluster};
+use super::addresses::CLIENTS;
+use super::cluster::SimCluster;
 use super::comeback::come_back_empty;
 use super::diverge::diverge;
 use super::faults::Attack;
+use super::folders::mishandle_folders;
 use super::invariants::{leaks, liveness, replicas};
 use super::plan::Plan;
 use super::removal::remove_while_cut_off;
@@ -37,7 +39,8 @@ pub async fn run(
     trace.event(format_args!("{plan:?}"));
     let cluster = SimCluster::start(&plan, &folder.join("states"), &folder.join("synced"), &trace);
     // A change of the placement map waits 2 s for a node that is cut off.
-    let attempt = if plan.scenario == Some(Scenario::Comeback) { 5 } else { 1 };
+    let attempt =
+        if matches!(plan.scenario, Some(Scenario::Comeback | Scenario::Folders)) { 5 } else { 1 };
     let client = lend_client(&cluster, Duration::from_secs(attempt)).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);
     for workload in &plan.workloads {
@@ -56,6 +59,7 @@ pub async fn run(
         Some(Scenario::Shapes) => cut_in_every_shape(&cluster, &client, &trace).await,
         Some(Scenario::Removal) => remove_while_cut_off(&cluster, &client, &trace).await,
         Some(Scenario::Comeback) => come_back_empty(&cluster, &client, &trace).await,
+        Some(Scenario::Folders) => mishandle_folders(&cluster, &client, &trace).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {

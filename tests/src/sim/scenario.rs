@@ -13,15 +13,18 @@ pub enum Scenario {
     Comeback,
     /// A client loses its permissions while a node is cut off.
     Removal,
+    /// Copied, removed and half-lost folders start again, and nodes change their addresses.
+    Folders,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 5] = [
+    pub const ALL: [Scenario; 6] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
         Scenario::Comeback,
         Scenario::Removal,
+        Scenario::Folders,
     ];
 }

@@ -1,7 +1,7 @@
 //! The kinds of work that clients of a run do.
 //!
 //! The order of the kinds is a part of a seed's meaning: the plan picks from [`Workload::ALL`] in that
-//! order, but for the last six, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
+//! order, but for the last seven, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
 
 /// A kind of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,11 +44,13 @@ pub enum Workload {
     Restores,
     /// Reads of the past and copies up to marks are compared with a model that keeps everything.
     Moments,
+    /// A hundred clients with one key between them count.
+    Crowd,
 }
 
 impl Workload {
     /// All of them.
-    pub const ALL: [Workload; 19] = [
+    pub const ALL: [Workload; 20] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -68,5 +70,6 @@ impl Workload {
         Workload::Quotas,
         Workload::Restores,
         Workload::Moments,
+        Workload::Crowd,
     ];
 }

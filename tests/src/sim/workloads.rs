@@ -8,6 +8,7 @@ mod bank;
 mod branches;
 mod consumers;
 mod counters;
+mod crowd;
 mod histories;
 mod large;
 mod leases;
@@ -61,6 +62,7 @@ impl Workload {
             Workload::Quotas => quotas::start(site),
             Workload::Restores => restores::start(site),
             Workload::Moments => moments::start(site),
+            Workload::Crowd => crowd::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

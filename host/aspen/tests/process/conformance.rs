@@ -98,6 +98,20 @@ async fn rust(ticket: &Path) {
     let ticket: Ticket = std::fs::read_to_string(ticket).unwrap().trim().parse().unwrap();
     let options = Options { limit: Duration::from_secs(60), ..Options::default() };
     let client = Client::connect_with(&ticket, options).await.unwrap();
+    run_cases(&client).await;
+    client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn process_client_of_an_embedded_store_agrees_too() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = aspen_node::open_sharded(folder.path(), 3).await.unwrap();
+    store.client().upload("bank", guests::component("bank")).await.unwrap();
+    run_cases(&store.client()).await;
+    store.close().await;
+}
+
+async fn run_cases(client: &Client) {
     let cases: Vec<Json> = serde_json::from_slice(&std::fs::read(CASES).unwrap()).unwrap();
     assert!(!cases.is_empty());
     for case in &cases {
@@ -108,7 +122,6 @@ async fn rust(ticket: &Path) {
             assert!(step[2] == "*" || found == step[2], "{}: {step} gave {found}", case["name"]);
         }
     }
-    client.close().await;
 }
 
 struct Steps {

@@ -16,14 +16,23 @@ use std::collections::BTreeSet;
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::Placement;
-use aspen_net::{PeerAddr, Purpose};
+use aspen_net::{NetError, PeerAddr, Purpose, Transport};
+use bytes::Bytes;
 use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use crate::context::NodeContext;
-use crate::limits::{ADDRESSES_TOLD_MAX, MAP_ASK_WAIT};
+use crate::limits::{ADDRESSES_TOLD_MAX, MAP_ASK_WAIT, PROBE_WAIT};
 use crate::peer::{Envelope, PeerError, PeerMessage, parse_address};
 use crate::placement::map::update;
+
+/// Returns true if a process with the key of `node` answers at its address. A folder that starts at another address is
+/// then a copy. `stranger` is a transport with another key than the node's.
+pub async fn is_running(node: &PeerAddr, stranger: &dyn Transport) -> bool {
+    let asked = stranger.request(node, Purpose::Client, Bytes::new(), PROBE_WAIT).await;
+    // Only the holder of the node's key can refuse in the name of the node.
+    matches!(asked, Ok(_) | Err(NetError::Refused { .. }))
+}
 
 /// Tells the members, those at `hints` too, and the map where this node is. Returns true once the map has
 /// the address.

@@ -1,0 +1,26 @@
+//! The keys and addresses of simulated nodes and clients, by the number of their machine.
+
+use std::net::SocketAddr;
+
+use aspen_net::{PeerAddr, PeerId};
+
+/// Keys of clients that the nodes admit.
+pub const CLIENTS: u8 = 45;
+
+/// Returns the address of a machine's node.
+pub fn node_address(number: u8) -> PeerAddr {
+    let addr = SocketAddr::from(([10, 0, 0, number], 4000)).into();
+    PeerAddr { id: PeerId::from_bytes([number; 32]), addr }
+}
+
+/// Returns the key of a client.
+pub fn client_key(number: u8) -> PeerId {
+    client_address(number).id
+}
+
+/// Returns the address of a client. Those above [`CLIENTS`] share the first key, as processes share a ticket.
+pub fn client_address(number: u8) -> PeerAddr {
+    let addr = SocketAddr::from(([10, 0, 1, number], 4000)).into();
+    let key = if number > CLIENTS { 1 } else { number };
+    PeerAddr { id: PeerId::from_bytes([0xc0 + key; 32]), addr }
+}
