@@ -87,6 +87,9 @@ mod survivor;
 mod examination;
 mod replay;
 
+#[cfg(test)]
+mod tests;
+
 pub use aspen_functions::WasmFunctions;
 pub use config::{Clock, NodeConfig, Timing};
 pub use embedded::{Embedded, open, open_sharded};

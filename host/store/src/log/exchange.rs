@@ -177,3 +177,26 @@ fn finish(db: &Database, copy: &Database, changes: &Changes) -> Result<(), redb:
     }
     copy_bounds(&view, copy)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::LogFile;
+    use crate::log::tail::Tail;
+    use crate::tests::{SHARD, log_id};
+
+    #[test]
+    fn storage_deletions_during_a_copy_are_kept_for_the_copy() {
+        let mut exchange = Exchange {
+            folder: Arc::new(LogFile("unused".into())),
+            bounds: CopyBounds::default(),
+            writer: mpsc::channel(1).0.downgrade(),
+            copier: None,
+            copying: Some(Copying { changes: Changes::new(), purges: Purges::new(), passes: 0 }),
+        };
+        let tail = ShardTail::new(SHARD, Tail::stored(None, None, None, None, None));
+        let purge = |index| LogRequest::Purge { tail: tail.clone(), upto: log_id(1, index) };
+        exchange.note(&[purge(9), purge(4)]);
+        assert_eq!(exchange.copying.unwrap().purges, Purges::from([(SHARD, 9)]));
+    }
+}

@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::ids::{LeaseId, Revision, Version};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::state::{Model, State};
@@ -13,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::StateReader;
 use crate::buffer::{BufferedState, LiveState};
-use crate::limits::INLINE_BYTES_MAX;
+use crate::limits::{INLINE_BYTES_MAX, RECORD_OVERHEAD_BYTES};
 use crate::replica::Shared;
 use crate::snapshot::Snapshots;
 use crate::state::{self, Flush, SqliteState, StateFile, schema_tests};
@@ -99,6 +100,41 @@ fn open() -> Parts {
     let (worker, requests) = (mpsc::channel(1).0, mpsc::channel(1).0.downgrade());
     let reader = StateReader { shared, worker, requests };
     Parts { state, file, reader, _dir: dir }
+}
+
+#[test]
+fn storage_counts_the_memory_of_records_and_of_change_sets_apart() {
+    let Parts { mut state, _dir, .. } = open();
+    let (key, value) = (Key::try_from("key").unwrap(), Value::new(vec![0; 1_000]).unwrap());
+    let (version, revision, lease) = (Version::new(1), Revision::new(1), LeaseId::NONE);
+    let record =
+        Record { value, version, create_revision: revision, mod_revision: revision, lease };
+    let changes = vec![Change { key: key.clone(), before: Some((&record).into()), after: None }; 5];
+    state.set(&key, record).unwrap();
+    assert_eq!(state.unwritten_bytes(), 1_003 + RECORD_OVERHEAD_BYTES);
+    let (shard, time) = (super::SHARD, Default::default());
+    state.log_changes(ChangeSet { shard, revision, time, cause: Cause::Expiry, changes });
+    state.commit().unwrap();
+    assert!((5_000..6_000).contains(&state.unwritten_bytes()), "the larger one counts");
+    state.flush();
+    assert_eq!(state.unwritten_bytes(), 0);
+}
+
+#[test]
+fn storage_read_takes_the_connection_of_the_read_before() {
+    let Parts { reader, _dir, .. } = open();
+    let first = reader.shared.begin_read().unwrap();
+    first.db().pragma_update(None, "cache_size", 77).unwrap();
+    reader.shared.end_read(first).unwrap();
+    let second = reader.shared.begin_read().unwrap();
+    assert_eq!(second.db().pragma_query_value(None, "cache_size", |row| row.get(0)), Ok(77));
+}
+
+#[test]
+fn storage_batch_without_writes_leaves_no_memtable() {
+    let Parts { mut state, _dir, .. } = open();
+    state.commit().unwrap();
+    assert_eq!(state.flush().memtables.count(), 0);
 }
 
 proptest! {

@@ -162,3 +162,32 @@ fn storage_snapshot_stays_readable_when_a_newer_one_replaces_it() {
         assert_eq!(current.meta.last_log_id, Some(log_id(1, 20)));
     });
 }
+
+#[test]
+fn storage_receiver_knows_its_snapshot_by_length_and_checksum() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (_machine, reader) = open_state(dir.path());
+        let receiver = reader.receive_snapshot(10, [1; 32]).unwrap();
+        assert!(receiver.is_of(10, [1; 32]));
+        assert!(!receiver.is_of(11, [1; 32]) && !receiver.is_of(10, [2; 32]));
+    });
+}
+
+#[test]
+fn storage_snapshot_is_outgrown_only_by_a_much_smaller_state() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        let fill = |after: u64, value: &str| {
+            (1..=20).map(|key| put(after + key, None, &format!("k{key}"), value)).collect()
+        };
+        apply(&mut machine, vec![without_changes()]).await.unwrap();
+        apply(&mut machine, fill(0, &"v".repeat(1 << 20))).await.unwrap();
+        machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        assert!(!reader.has_outgrown_snapshot());
+        apply(&mut machine, fill(20, "v")).await.unwrap();
+        reader.tidy().await;
+        assert!(reader.has_outgrown_snapshot());
+    });
+}
