@@ -18,8 +18,8 @@
 //!      -> invariants (invariants/), all the time and at the end
 //! ```
 //!
-//! Leaves out iroh, torn writes of SQLite's files, names of files that were not synced, clocks that
-//! run at different speeds. Start reading at `run.rs`; `docs/testing.md` says how to use it.
+//! Leaves out iroh, torn writes of SQLite's files, names of files that were not synced.
+//! Start reading at `run.rs`; `docs/testing.md` says how to use it.
 
 mod addresses;
 mod boot;

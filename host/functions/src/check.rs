@@ -188,6 +188,9 @@ mod tests {
             let end = start + text[start..].find('\n').unwrap();
             with_notes.insert_str(end, note);
         }
+        // Made by `jco opt bank.wasm -o bank-optimized.wasm`, which runs wasm-opt on each core module.
+        let optimized = include_bytes!("../tests/golden/bank-optimized.wasm");
+        assert_eq!(check(optimized).unwrap().functions, check(bank).unwrap().functions);
         for text in [stripped(&text), with_notes, text] {
             let changed = wat::parse_str(&text).unwrap();
             assert_eq!(check(&changed).unwrap().functions, check(bank).unwrap().functions);

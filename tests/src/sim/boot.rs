@@ -53,6 +53,7 @@ impl Boot {
 
     async fn start(&self, identity: Identity) -> Result<(), String> {
         let (id, address) = (identity.node, identity.address);
+        let joined_at = identity.peers.iter().find(|peer| peer.id == address.id).copied();
         let (network, trace) = (self.network.clone(), self.trace.clone());
         let transport = SimTransport::bind(address, network, trace).await;
         let transport = transport.expect("the address is free");
@@ -70,7 +71,7 @@ impl Boot {
         let node =
             ShardedRaftNode::start(config, log.clone(), sockets, functions).await.map_err(text)?;
         let placed = node.map().placement.address(id).and_then(|placed| placed.parse().ok());
-        let before = placed.filter(|placed| *placed != address);
+        let before = placed.or(joined_at).filter(|before| *before != address);
         if let Some(before) = before
             && aspen_node::is_running(&before, &*self.stranger(&address).await).await
         {

@@ -28,8 +28,6 @@ const RUN_FOR: Duration = Duration::from_secs(5);
 /// Tells the story once.
 pub async fn mishandle_folders(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let any = || rand::random_range(1..=cluster.founders);
-    // Until the states on the disks have the placement map.
-    sleep(RUN_FOR).await;
     start_copy(cluster, any(), client, trace).await;
     lose_states(cluster, any(), client, trace).await;
     move_others(cluster, any(), client, trace).await;

@@ -275,3 +275,32 @@ async fn cluster_watchers_of_one_shard_are_all_told() {
     client.close().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_past_is_refused_where_values_are_not_kept_or_too_many() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = aspen_node::open(folder.path()).await.unwrap();
+    let client = store.client();
+    client.retain(Retention { bytes: 1 << 30, ..Retention::default() }).await.unwrap();
+    let many = (0..65).map(|number| format!("many/{number}"));
+    let mut at = None;
+    for key in many.clone().chain(["two/a".into(), "two/b".into()]) {
+        at = Some(At::Revision(client.put(key, vec![7; 1 << 20]).await.unwrap().revision));
+    }
+    // One transaction removes both.
+    client.delete_range(KeyRange::prefix("two/"), |_| {}).await.unwrap();
+    for key in many {
+        client.delete(key).await.unwrap();
+    }
+    let scan = |prefix: &'static str| {
+        client.scan(KeyRange::prefix(prefix), ScanOptions { at, ..ScanOptions::default() })
+    };
+    for (prefix, words) in
+        [("two/", "the value of two/a is not kept"), ("many/", "by more than 64 MiB")]
+    {
+        let error = scan(prefix).await.map(|items| items.len()).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    assert_eq!(scan("many/7").await.unwrap().len(), 1, "fewer keys can be read");
+    store.close().await;
+}

@@ -116,9 +116,10 @@ async fn cluster_stale_reads_go_on_without_a_majority() {
     let hurried = cluster.client_with(Options { limit, ..Options::default() }).await;
     let read = hurried.read(["k"], stale(Duration::from_secs(60))).await.unwrap();
     assert_eq!(read.records[0].as_ref().unwrap().value.as_bytes(), b"v");
-    let old = hurried.read(["k"], stale(Duration::ZERO)).await.unwrap_err().to_string();
+    let (old, unserved) =
+        tokio::join!(hurried.read(["k"], stale(Duration::ZERO)), hurried.put("k", "w"));
+    let (old, unserved) = (old.unwrap_err().to_string(), unserved.unwrap_err().to_string());
     assert!(old.contains("this replica is older than 0 ms"), "{old}");
-    let unserved = hurried.put("k", "w").await.unwrap_err().to_string();
     assert!(unserved.contains("a majority of the shard's replicas must answer"), "{unserved}");
     hurried.close().await;
     client.close().await;

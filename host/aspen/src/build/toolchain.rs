@@ -114,6 +114,9 @@ impl Toolchain {
         for (setting, value) in PROFILE {
             cargo.env(format!("CARGO_PROFILE_RELEASE_{setting}"), value);
         }
+        // With the names of functions, a refusal tells the function and its crate.
+        let strip = "CARGO_PROFILE_RELEASE_STRIP";
+        cargo.envs(std::env::var_os(strip).map(|own| (strip, own)));
         cargo.stderr(Stdio::inherit());
         let output = cargo.output().context(RunSnafu { program: "cargo" })?;
         ensure!(output.status.success(), CargoSnafu { dir });

@@ -12,6 +12,7 @@
 
 use std::net::Ipv4Addr;
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The namespaces of one cluster.
 pub struct Namespaces {
@@ -23,16 +24,18 @@ pub struct Namespaces {
 impl Namespaces {
     /// Makes so many, or says why that cannot be done here.
     pub fn make(count: usize) -> Result<Namespaces, String> {
-        let [_, _, high, low] = std::process::id().to_be_bytes();
+        // Without cargo-nextest both tests of networks run in one process.
+        static MADE: AtomicU32 = AtomicU32::new(0);
+        let id = 2 * std::process::id() + MADE.fetch_add(1, Ordering::Relaxed);
+        let [_, _, high, low] = id.to_be_bytes();
         let mut made = Namespaces { names: vec![], net: [198, 18 + high % 2, low] };
         for node in 0..count {
-            made.add(node)?;
+            made.add(id, node)?;
         }
         Ok(made)
     }
 
-    fn add(&mut self, node: usize) -> Result<(), String> {
-        let id = std::process::id();
+    fn add(&mut self, id: u32, node: usize) -> Result<(), String> {
         let (name, host, guest) =
             (format!("aspen-{id}-{node}"), format!("asp{id}h{node}"), format!("asp{id}g{node}"));
         ip(&format!("netns add {name}"))?;

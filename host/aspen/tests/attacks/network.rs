@@ -41,7 +41,7 @@ async fn process_cluster_survives_loss_and_leaders_that_are_cut_off() {
             return;
         }
     };
-    let (mut nodes, relay) = start(&namespaces).await;
+    let (mut nodes, relay) = start(&namespaces, NODES).await;
     let load = Load::start(nodes.ticket(), CLIENTS, Duration::from_millis(5)).await;
     let client = nodes.client().await;
     load.acknowledged(ACKNOWLEDGED).await;
@@ -77,10 +77,34 @@ async fn process_cluster_survives_loss_and_leaders_that_are_cut_off() {
     drop(namespaces);
 }
 
-/// Three nodes that talk through a relay.
-async fn start(namespaces: &Namespaces) -> (Nodes, Relay) {
-    let mut nodes = Nodes::start_of(Path::new(ASPEN), namespaces.relay(), |_| ()).await;
-    let all = [0, 1, 2];
+/// The leader reaches one voter only, the bridge. Its heartbeats must not keep the bridge from electing another.
+#[tokio::test(flavor = "multi_thread")]
+async fn process_cluster_of_five_elects_a_leader_beyond_a_bridge() {
+    let namespaces = match Namespaces::make(5) {
+        Ok(namespaces) => namespaces,
+        Err(reason) => return println!("NOT RUN: the test of a bridge: {reason}"),
+    };
+    let (nodes, relay) = start(&namespaces, 5).await;
+    let client = nodes.client().await;
+    client.put("k", "before").await.unwrap();
+    let leader = nodes.leader_among(&client, &[0, 1, 2, 3, 4]).await;
+    let [bridge, a, b, alone] = [1, 2, 3, 4].map(|step| (leader + step) % 5);
+    let of_alone = [leader, bridge, a, b].map(|other| (alone, other));
+    for (one, other) in of_alone.into_iter().chain([(leader, a), (leader, b)]) {
+        relay.cut(one, other);
+        relay.cut(other, one);
+    }
+    nodes.leader_among(&client, &[bridge, a, b]).await;
+    client.put("k", "during").await.unwrap();
+    relay.heal();
+    client.close().await;
+    nodes.must_be_equal().await;
+}
+
+/// Starts nodes that talk through a relay.
+async fn start(namespaces: &Namespaces, count: usize) -> (Nodes, Relay) {
+    let mut nodes = Nodes::start_voters(count, Path::new(ASPEN), namespaces.relay(), |_| ()).await;
+    let all: Vec<usize> = (0..count).collect();
     nodes.kill(&all);
     let fronts: Vec<SocketAddr> =
         nodes.ticket().nodes().iter().map(|node| node.addr.socket().unwrap()).collect();

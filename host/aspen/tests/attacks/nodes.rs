@@ -66,6 +66,16 @@ impl Nodes {
     /// As [`Nodes::start`], with another program and on another address; `prepare` gets the folder of the last node
     /// before that joins.
     pub async fn start_of(program: &Path, address: Ipv4Addr, prepare: impl FnOnce(&Path)) -> Nodes {
+        Self::start_voters(NODES, program, address, prepare).await
+    }
+
+    /// As [`Nodes::start_of`], with `count` nodes.
+    pub async fn start_voters(
+        count: usize,
+        program: &Path,
+        address: Ipv4Addr,
+        prepare: impl FnOnce(&Path),
+    ) -> Nodes {
         let folder = tempfile::tempdir().unwrap();
         let node = |number| Node {
             dir: folder.path().join(format!("n{number}")),
@@ -73,15 +83,18 @@ impl Nodes {
             namespace: None,
             process: None,
         };
-        let nodes = (0..NODES).map(node).collect();
+        let nodes = (0..count).map(node).collect();
         let mut cluster = Nodes { folder, nodes };
         let listen = format!("{address}:0");
         let first = cluster.nodes[0].dir.join("ticket");
-        cluster.launch(0, &["--init", "--shards", "1", "--listen", &listen]);
+        cluster.launch(
+            0,
+            &["--init", "--shards", "1", "--replicas", &count.to_string(), "--listen", &listen],
+        );
         cluster.ready(0);
-        std::fs::create_dir_all(&cluster.nodes[NODES - 1].dir).unwrap();
-        prepare(&cluster.nodes[NODES - 1].dir);
-        for node in 1..NODES {
+        std::fs::create_dir_all(&cluster.nodes[count - 1].dir).unwrap();
+        prepare(&cluster.nodes[count - 1].dir);
+        for node in 1..count {
             let join = ["--join", first.to_str().unwrap(), "--listen", &listen];
             cluster.launch(node, &join);
             cluster.ready(node);
@@ -210,8 +223,9 @@ impl Nodes {
         let (client, end) = (self.client().await, Instant::now() + PATIENCE);
         loop {
             let placement = client.cluster().await.unwrap().placement;
-            let is_there = |shard: &aspen_core::placement::Replicas| shard.now.len() == NODES;
-            if placement.nodes.len() == NODES && placement.shards.iter().all(is_there) {
+            let is_there =
+                |shard: &aspen_core::placement::Replicas| shard.now.len() == self.nodes.len();
+            if placement.nodes.len() == self.nodes.len() && placement.shards.iter().all(is_there) {
                 return client.close().await;
             }
             assert!(Instant::now() < end, "nodes without a vote: {placement:?}");
@@ -259,7 +273,7 @@ impl Nodes {
             let of = |name: &str| replicas.iter().map(|r| r[name].clone()).collect::<Vec<_>>();
             let (last, applied) = (of("last"), of("applied"));
             let same = |all: &[Json]| all.iter().all(|one| one.is_u64() && *one == all[0]);
-            if replicas.len() == NODES && same(&applied) && last == applied {
+            if replicas.len() == self.nodes.len() && same(&applied) && last == applied {
                 assert!(of("failed").iter().all(Json::is_null), "{replicas:#?}");
                 let digests = of("digest");
                 assert!(digests.iter().all(|digest| *digest == digests[0]), "{replicas:#?}");

@@ -60,14 +60,11 @@ impl ChangeTail {
         is_here.then(|| later.take(CHANGE_BATCHES_READ).cloned().collect())
     }
 
-    /// Returns the first revision here whose time is after `time`, if there is one; and true if the file
+    /// Returns the first batch here with a time after `time`, if there is one; and true if the file
     /// may have an earlier one.
-    pub fn first_after(&self, time: Timestamp) -> (Option<Revision>, bool) {
-        let later = self.immutable.iter().chain(&self.batches).filter(|batch| batch.latest > time);
-        let first = later
-            .flat_map(|batch| batch.sets())
-            .find(|set| set.time > time)
-            .map(|set| set.revision);
+    pub fn first_after(&self, time: Timestamp) -> (Option<Arc<ChangeBatch>>, bool) {
+        let first =
+            self.immutable.iter().chain(&self.batches).find(|batch| batch.latest > time).cloned();
         (first, self.written > time)
     }
 }

@@ -104,10 +104,12 @@ impl StateReader {
         &self,
         time: Timestamp,
     ) -> Result<Result<Revision, ChangeLogStatus>, HostError> {
-        let (revision, (mut first, may_be_in_file)) = {
+        let (revision, (batch, may_be_in_file)) = {
             let live = lock(&self.shared.live);
             (live.status.header.revision, live.changes.first_after(time))
         };
+        let mut sets = batch.iter().flat_map(|batch| batch.sets());
+        let mut first = sets.find(|set| set.time > time).map(|set| set.revision);
         if may_be_in_file {
             let transaction = self.shared.begin_read()?;
             first = state::first_change_after(transaction.db(), time)?.or(first);
