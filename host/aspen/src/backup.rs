@@ -20,10 +20,10 @@ mod check;
 mod merge;
 mod restore;
 
-pub use check::{Checked, check};
+pub use check::{CheckReport, check};
 pub use error::{BackupError, moments};
 pub use files::{Files, Keys};
-pub use follow::{FollowOptions, Followed, follow};
+pub use follow::{FollowEvent, FollowOptions, follow};
 pub use hash::RecordsHash;
 pub use make::{make, make_of};
 pub use manifest::{Manifest, Totals};

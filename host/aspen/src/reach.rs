@@ -20,7 +20,7 @@ pub struct Reach {
 
 /// The addresses that a node gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Chosen {
+pub struct NodeAddresses {
     /// Address of the socket.
     pub bind: SocketAddr,
     /// Address at which others reach the node; `None`: that of the socket.
@@ -50,7 +50,7 @@ pub fn advertised(text: &str) -> Result<Address, String> {
 
 impl Reach {
     /// Chooses the addresses of a node that has this identity, or none yet.
-    pub fn choose(&self, known: Option<&Identity>) -> Result<Chosen, String> {
+    pub fn choose(&self, known: Option<&Identity>) -> Result<NodeAddresses, String> {
         let had = known.and_then(|known| known.listen.or(known.address.addr.socket()));
         let bind = match (self.listen, had) {
             // Any port: also the one that the node has.
@@ -67,11 +67,11 @@ impl Reach {
                  host name or IP address they reach this machine"
             ));
         }
-        Ok(Chosen { bind, advertise })
+        Ok(NodeAddresses { bind, advertise })
     }
 }
 
-impl Chosen {
+impl NodeAddresses {
     /// Returns the address at which others reach the node, once its socket is bound at `bound`.
     pub fn address(&self, bound: Address) -> Address {
         match self.advertise {

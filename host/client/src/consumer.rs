@@ -91,13 +91,13 @@ struct Turn {
     version: Version,
     /// The place that the cursor has.
     place: WatchToken,
-    told: Told,
+    told: PendingChanges,
     kept_alive: JoinHandle<()>,
 }
 
 /// The state of the change sets that were told since the cursor moved.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum PendingChanges {
     /// There are none.
     Done,
     Open,
@@ -141,19 +141,19 @@ impl Consumer {
                     self.turn.insert(turn)
                 }
             };
-            if turn.told == Told::Refused {
+            if turn.told == PendingChanges::Refused {
                 let from = WatchFrom::Token(turn.place.clone());
                 turn.watch = watch(&self.client, &self.range, &self.options, from).await?;
-                turn.told = Told::Done;
+                turn.told = PendingChanges::Done;
             }
             match timeout(QUIET, turn.watch.next()).await {
                 Ok(set) => {
                     if let Some(set) = without_consumers(set?) {
-                        turn.told = Told::Open;
+                        turn.told = PendingChanges::Open;
                         return Ok(set);
                     }
                 }
-                Err(_) if turn.told == Told::Done => {
+                Err(_) if turn.told == PendingChanges::Done => {
                     self.commit(self.client.transaction()).await?;
                 }
                 Err(_) => {}
@@ -187,12 +187,13 @@ impl Consumer {
         let outcome = effects.commit().await?;
         match &outcome {
             TransactionOutcome::Committed(commit) => {
-                (turn.version, turn.place, turn.told) = (last_version(commit)?, place, Told::Done);
+                (turn.version, turn.place, turn.told) =
+                    (last_version(commit)?, place, PendingChanges::Done);
             }
             TransactionOutcome::Conflict { keys, .. } => {
                 let is_taken = keys.iter().any(|conflict| conflict.key == self.cursor);
                 ensure!(!is_taken, TakenOverSnafu);
-                turn.told = Told::Refused;
+                turn.told = PendingChanges::Refused;
             }
         }
         self.turn = Some(turn);
@@ -250,7 +251,13 @@ impl Consumer {
             if let TransactionOutcome::Committed(commit) = taken.commit().await? {
                 let version = last_version(&commit)?;
                 let kept_alive = tokio::spawn(keep_alive(self.client.clone(), lease, takeover / 3));
-                return Ok(Some(Turn { watch, version, place, told: Told::Done, kept_alive }));
+                return Ok(Some(Turn {
+                    watch,
+                    version,
+                    place,
+                    told: PendingChanges::Done,
+                    kept_alive,
+                }));
             }
             self.end_turn().await;
         }

@@ -40,7 +40,7 @@ pub struct Records {
 }
 
 /// The result of a read with conditions; `Err` if a condition does not hold at the revision that is read.
-pub(crate) type Checked<T> = Result<T, Outcome>;
+pub(crate) type ConditionalRead<T> = Result<T, Outcome>;
 
 /// Allows an answer of this age, by the clock of the node that gives it.
 pub fn stale(max_age: Duration) -> Consistency {
@@ -84,7 +84,7 @@ impl Client {
         keys: Vec<Key>,
         reads: Vec<Read>,
         consistency: Consistency,
-    ) -> Result<Checked<Records>, RequestError> {
+    ) -> Result<ConditionalRead<Records>, RequestError> {
         let count = keys.len();
         let request = Request::Get { shard, keys, reads, consistency };
         match self.ask_for(shard, &request, consistency).await? {
@@ -97,7 +97,10 @@ impl Client {
     }
 
     /// Reads one page of a range on one shard, if the conditions of `scan` hold at its revision.
-    pub(crate) async fn read_page(&self, scan: ScanRequest) -> Result<Checked<Page>, RequestError> {
+    pub(crate) async fn read_page(
+        &self,
+        scan: ScanRequest,
+    ) -> Result<ConditionalRead<Page>, RequestError> {
         let (shard, consistency) = (scan.shard, scan.consistency);
         match self.ask_for(shard, &Request::Scan(scan), consistency).await? {
             Response::Page(page) => Ok(Ok(page)),

@@ -121,7 +121,7 @@ impl FromStr for Address {
 
 /// The form in bytes. The order of the variants is their tag.
 #[derive(Serialize, Deserialize)]
-enum Stored {
+enum AddressForm {
     V4(SocketAddrV4),
     V6(SocketAddrV6),
     Name(String, u16),
@@ -133,9 +133,9 @@ impl Serialize for Address {
             return serializer.collect_str(self);
         }
         let stored = match self {
-            Self::Ip(SocketAddr::V4(addr)) => Stored::V4(*addr),
-            Self::Ip(SocketAddr::V6(addr)) => Stored::V6(*addr),
-            Self::Name(name, port) => Stored::Name(name.0.to_owned(), *port),
+            Self::Ip(SocketAddr::V4(addr)) => AddressForm::V4(*addr),
+            Self::Ip(SocketAddr::V6(addr)) => AddressForm::V6(*addr),
+            Self::Name(name, port) => AddressForm::Name(name.0.to_owned(), *port),
         };
         stored.serialize(serializer)
     }
@@ -147,10 +147,10 @@ impl<'de> Deserialize<'de> for Address {
             let text = String::deserialize(deserializer)?;
             return text.parse().map_err(de::Error::custom);
         }
-        match Stored::deserialize(deserializer)? {
-            Stored::V4(addr) => Ok(Self::Ip(addr.into())),
-            Stored::V6(addr) => Ok(Self::Ip(addr.into())),
-            Stored::Name(name, port) => {
+        match AddressForm::deserialize(deserializer)? {
+            AddressForm::V4(addr) => Ok(Self::Ip(addr.into())),
+            AddressForm::V6(addr) => Ok(Self::Ip(addr.into())),
+            AddressForm::Name(name, port) => {
                 let name = HostName::new(&name);
                 let name = name.ok_or_else(|| de::Error::custom("no host name"))?;
                 Ok(Self::Name(name, port))

@@ -29,4 +29,4 @@ pub use error::{ReplicaError, failed};
 pub use held::HeldResources;
 pub use log_bytes::LogBytes;
 pub use parts::Replica;
-pub use watchers::Waited;
+pub use watchers::WaitEnd;

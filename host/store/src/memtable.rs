@@ -125,12 +125,12 @@ impl<'a> Iterator for MemtableRange<'a> {
 }
 
 /// The records of several memtables in order of keys, or against it; of each key the newest.
-pub struct Merged<'a> {
+pub struct MergeIterator<'a> {
     newest_first: Vec<Peekable<MemtableRange<'a>>>,
     reverse: bool,
 }
 
-impl<'a> Merged<'a> {
+impl<'a> MergeIterator<'a> {
     /// Merges the records of `range`.
     pub fn new(
         newest_first: impl Iterator<Item = &'a Memtable>,
@@ -147,7 +147,7 @@ impl<'a> Merged<'a> {
     }
 }
 
-impl<'a> Iterator for Merged<'a> {
+impl<'a> Iterator for MergeIterator<'a> {
     type Item = (&'a Key, &'a Option<Record>);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -199,7 +199,7 @@ mod tests {
             assert!(memtables.count() <= 12, "{} memtables", memtables.count());
         }
         for (batch, reader) in readers.iter().enumerate() {
-            let merged = Merged::new(reader.newest_first(), &KeyRange::all(), false);
+            let merged = MergeIterator::new(reader.newest_first(), &KeyRange::all(), false);
             assert_eq!(merged.count(), (batch + 1) * 3);
         }
         drop(readers);

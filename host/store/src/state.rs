@@ -27,7 +27,7 @@ pub use resident_store::ResidentStore;
 pub use schema::{close, create, open_for_apply, open_read_only};
 pub use sqlite_state::{Flush, SqliteState, sync};
 pub use state_file::{StateFile, find_newest, newest};
-pub use tidy::{Moved, tidy};
+pub use tidy::{MovedState, tidy};
 pub use view::SqliteView;
 
 #[cfg(test)]

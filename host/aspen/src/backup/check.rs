@@ -16,7 +16,7 @@ use super::part::PartReader;
 
 /// A backup that is as it was written.
 #[derive(Debug)]
-pub struct Checked {
+pub struct CheckReport {
     /// The size of the newest whole backup.
     pub totals: Totals,
     /// The records hash of the last moment, if that is the moment of a whole backup.
@@ -26,7 +26,7 @@ pub struct Checked {
 }
 
 /// Reads a whole backup; fails at the first file that is not as it was written. Calls `progress` after each file.
-pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<Checked, BackupError> {
+pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, BackupError> {
     let bases = bases(files)?;
     let Some((_, newest)) = bases.last() else {
         return IncompleteSnafu { path: files.folder() }.fail();
@@ -41,7 +41,7 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<Checked, Backup
     }
     let ranges = ranges(files)?;
     let is_last = ranges.last().is_some_and(|(_, last)| last.get() == newest.time);
-    Ok(Checked { totals, hash: RecordsHash::of_manifest(newest).filter(|_| is_last), ranges })
+    Ok(CheckReport { totals, hash: RecordsHash::of_manifest(newest).filter(|_| is_last), ranges })
 }
 
 fn check_base(

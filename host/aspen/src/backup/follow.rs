@@ -54,7 +54,7 @@ pub struct FollowOptions {
 
 /// The progress of following.
 #[derive(Debug)]
-pub enum Followed<'a> {
+pub enum FollowEvent<'a> {
     /// Changes up to a moment are saved.
     Until { time: Timestamp, change_sets: u64 },
     /// A whole backup is made.
@@ -71,7 +71,7 @@ pub async fn follow(
     client: &Client,
     files: &Files,
     options: FollowOptions,
-    tell: impl Fn(Followed<'_>),
+    tell: impl Fn(FollowEvent<'_>),
 ) -> Result<Infallible, BackupError> {
     let info = client.cluster().await?;
     let cluster = format!("{:032x}", info.cluster);
@@ -137,13 +137,13 @@ fn open(files: &Files, cluster: &str) -> Result<File, BackupError> {
 /// Tells an error and waits; returns one that does not go away.
 async fn fails(
     ended: Result<Infallible, BackupError>,
-    tell: &impl Fn(Followed<'_>),
+    tell: &impl Fn(FollowEvent<'_>),
 ) -> Result<(), BackupError> {
     let Err(error) = ended;
     if matches!(&error, BackupError::Request { source } if source.is_denied()) {
         return Err(error);
     }
-    tell(Followed::Failed(&error));
+    tell(FollowEvent::Failed(&error));
     sleep(RETRY).await;
     Ok(())
 }
@@ -217,11 +217,11 @@ impl Follower<'_> {
     async fn run(
         &mut self,
         every: Duration,
-        tell: &impl Fn(Followed<'_>),
+        tell: &impl Fn(FollowEvent<'_>),
     ) -> Result<Infallible, BackupError> {
         loop {
             let change_sets = self.step().await?;
-            tell(Followed::Until { time: Timestamp::new(self.last.until), change_sets });
+            tell(FollowEvent::Until { time: Timestamp::new(self.last.until), change_sets });
             sleep(every).await;
         }
     }
@@ -305,12 +305,12 @@ async fn base(
     files: &Files,
     since: Timestamp,
     options: FollowOptions,
-    tell: &impl Fn(Followed<'_>),
+    tell: &impl Fn(FollowEvent<'_>),
 ) -> Result<Manifest, BackupError> {
     let last = numbered(files, BASE, "")?.last().copied().unwrap_or(0);
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
     let make = |files: Files| async move {
-        make(client, &files, options.rate, |size| tell(Followed::Copied(size))).await
+        make(client, &files, options.rate, |size| tell(FollowEvent::Copied(size))).await
     };
     let unfinished = named(last);
     let mut made = None;
@@ -332,11 +332,11 @@ async fn base(
         Some(manifest) => manifest,
         None => make(named(last + 1)).await?,
     };
-    tell(Followed::Base(&manifest));
+    tell(FollowEvent::Base(&manifest));
     let first = options.keep.map(|keep| now().saturating_sub(millis(keep)));
     // The backup is made all the same, and the next one tries again.
     if let Some(Err(error)) = first.map(|first| prune(files, first)) {
-        tell(Followed::Failed(&error));
+        tell(FollowEvent::Failed(&error));
     }
     Ok(manifest)
 }

@@ -44,9 +44,9 @@ const UNLISTED_MS: u64 = 600_000;
 
 /// The keys that changed since the whole backup.
 #[derive(Default)]
-struct Changed(HashMap<Key, Option<Image>>);
+struct ChangedKeys(HashMap<Key, Option<Image>>);
 
-impl Changed {
+impl ChangedKeys {
     /// Takes a change that is older than all before. Returns the record if the key has one as of the moment, and it is
     /// known now.
     fn older(&mut self, key: &Key, change: SavedChange) -> Option<Record> {
@@ -120,7 +120,7 @@ impl Reader {
     /// Reads everything.
     pub fn read(mut self) -> Result<Read, BackupError> {
         self.read_leases()?;
-        let mut changed = Changed::default();
+        let mut changed = ChangedKeys::default();
         let (time, base) = (self.moment.time, Timestamp::new(self.moment.manifest.time));
         for segment in std::mem::take(&mut self.moment.segments) {
             for part in segment.changes.iter().rev() {
@@ -167,7 +167,7 @@ impl Reader {
         }
     }
 
-    fn change(&mut self, changed: &mut Changed, set: SavedSet) -> Result<(), BackupError> {
+    fn change(&mut self, changed: &mut ChangedKeys, set: SavedSet) -> Result<(), BackupError> {
         self.revision(set.shard, set.revision);
         for (key, change) in set.changes.into_iter().rev() {
             if let Some(record) = changed.older(&key, change) {

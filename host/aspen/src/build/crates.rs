@@ -9,7 +9,7 @@ use super::error::{BuildError, ChanceSnafu};
 
 /// A crate as `cargo tree` lists it: a crate stands below the one that needs it, a level deeper.
 #[derive(Debug, PartialEq, Eq)]
-struct Listed {
+struct ListedCrate {
     depth: usize,
     name: String,
     version: String,
@@ -30,7 +30,7 @@ const SOURCES_OF_UUID: [&str; 3] = ["js", "rng-getrandom", "rng-rand"];
 
 /// The crates that a function links.
 #[derive(Debug)]
-pub(super) struct Crates(Vec<Listed>);
+pub(super) struct Crates(Vec<ListedCrate>);
 
 impl Crates {
     /// The options of `cargo tree` for the list that [`Crates::read`] reads.
@@ -46,7 +46,7 @@ impl Crates {
             let (name, version) = (words.next()?.into(), words.next()?.trim_start_matches('v'));
             let features = features.trim_end_matches(" (*)").into();
             let is_own = words.next().is_some_and(|place| place.starts_with("(/"));
-            Some(Listed { depth, name, version: version.into(), features, is_own })
+            Some(ListedCrate { depth, name, version: version.into(), features, is_own })
         });
         Crates(listed.collect())
     }

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::backup::{
-    self, BackupError, Files, FollowOptions, Followed, Keys, RecordsHash, Restorable, Totals,
+    self, BackupError, Files, FollowEvent, FollowOptions, Keys, RecordsHash, Restorable, Totals,
 };
 use crate::commands::backup_bar::Bar;
 use crate::commands::metrics::must_be_free;
@@ -215,9 +215,9 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     let (every, base_every, keep, rate) = (*every, *whole_every, *keep, copying.rate);
     let follow = FollowOptions { every, base_every, keep, rate };
     let bar = Bar::new("copied");
-    let tell = |followed: Followed<'_>| match followed {
-        Followed::Copied(size) => bar.add(size),
-        Followed::Until { time, change_sets } => {
+    let tell = |followed: FollowEvent<'_>| match followed {
+        FollowEvent::Copied(size) => bar.add(size),
+        FollowEvent::Until { time, change_sets } => {
             bar.bar.set_message(format!("everything up to {} is saved", exact_time(time)));
             if let Some(file) = metrics_file.as_ref().filter(|_| has_base.get())
                 && let Err(error) = replace_file(file, &text_of_backup(time))
@@ -230,14 +230,14 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
                     say(&json!({ "until": time.get(), "change_sets": change_sets }).to_string());
             }
         }
-        Followed::Base(manifest) => {
+        FollowEvent::Base(manifest) => {
             has_base.set(true);
             let (Totals { keys, bytes }, time) = (manifest.totals(), manifest.time);
             let at = exact_time(Timestamp::new(time));
             let text = format!("whole backup: {keys} keys, {}, as of {at}", size(bytes));
             let _ = tell(*json, &text, &json!({ "keys": keys, "bytes": bytes, "time": time }));
         }
-        Followed::Failed(error) => eprintln!("aspen: {error}; trying again"),
+        FollowEvent::Failed(error) => eprintln!("aspen: {error}; trying again"),
     };
     let Err(error) = backup::follow(client, &copying.files(folder), follow, tell).await;
     Err(refused(error))

@@ -59,7 +59,7 @@ pub struct Import {
 }
 
 /// A key and its value, nothing, or the reason why a line makes no sense.
-type Entry = Result<Option<(Key, Value)>, String>;
+type ParsedLine = Result<Option<(Key, Value)>, String>;
 
 /// Lines of a batch. With `--if-absent` a line is two operations.
 const BATCH_LINES: u64 = TXN_OPS_MAX as u64 / 2;
@@ -112,7 +112,7 @@ fn report(options: &Import, (written, existed): (u64, u64)) -> Result<(), Failur
 /// Returns the number of keys that were written, and of those that were left as they are.
 async fn import(
     client: &Client,
-    mut entries: impl Iterator<Item = Entry>,
+    mut entries: impl Iterator<Item = ParsedLine>,
     options: &Import,
 ) -> Result<(u64, u64), Failure> {
     let bar = ProgressBar::new_spinner().with_message("keys");
@@ -149,7 +149,7 @@ async fn import(
 
 /// Gives the lines of one batch to `take`. Returns false at the end of the input.
 fn read_batch(
-    entries: &mut impl Iterator<Item = Entry>,
+    entries: &mut impl Iterator<Item = ParsedLine>,
     mut take: impl FnMut(Key, Value),
 ) -> Result<bool, String> {
     let (mut lines, mut bytes) = (0, 0);
@@ -163,7 +163,7 @@ fn read_batch(
     Ok(true)
 }
 
-fn entries(file: &Path) -> Result<Box<dyn Iterator<Item = Entry>>, Failure> {
+fn entries(file: &Path) -> Result<Box<dyn Iterator<Item = ParsedLine>>, Failure> {
     let read = open(file)?;
     Ok(match file.extension() {
         Some(ending) if ending.eq_ignore_ascii_case("csv") => Box::new(table(read)?),
@@ -185,7 +185,7 @@ fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
 }
 
 /// Reads a table with the columns `key` and `value`.
-fn table(read: impl Read) -> Result<impl Iterator<Item = Entry>, Failure> {
+fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
     let mut table = csv::Reader::from_reader(read);
     let refused = |message: String| Failure::Refused { message };
     let columns = table.headers().map_err(|error| refused(error.to_string()))?.clone();
@@ -202,13 +202,13 @@ fn table(read: impl Read) -> Result<impl Iterator<Item = Entry>, Failure> {
     }))
 }
 
-fn entry(key: Vec<u8>, value: Vec<u8>) -> Entry {
+fn entry(key: Vec<u8>, value: Vec<u8>) -> ParsedLine {
     let key = Key::new(key).map_err(|error| error.to_string())?;
     Ok(Some((key, Value::new(value).map_err(|error| error.to_string())?)))
 }
 
 /// Reads a line; `None` if it is empty, or the token at the end of a scan.
-fn parse(line: &str) -> Entry {
+fn parse(line: &str) -> ParsedLine {
     if line.trim().is_empty() {
         return Ok(None);
     }

@@ -227,7 +227,7 @@ async fn delete_range(client: &Client, range: KeyRange, as_json: bool) -> Result
     {
         bar.set_style(style);
     }
-    let unfinished = Unfinished(&bar);
+    let unfinished = InterruptionNotice(&bar);
     let removed = tokio_real::select! {
         removed = client.delete_range(range, |keys| bar.inc(keys)) => removed?,
         _ = tokio_real::signal::ctrl_c() => {
@@ -240,9 +240,9 @@ async fn delete_range(client: &Client, range: KeyRange, as_json: bool) -> Result
 }
 
 /// Tells what a removal has done that an error, a time limit or Ctrl-C ends.
-struct Unfinished<'a>(&'a ProgressBar);
+struct InterruptionNotice<'a>(&'a ProgressBar);
 
-impl Drop for Unfinished<'_> {
+impl Drop for InterruptionNotice<'_> {
     fn drop(&mut self) {
         self.0.finish_and_clear();
         eprintln!("aspen: {} keys removed so far; the same command goes on", self.0.position());

@@ -49,7 +49,7 @@ pub struct DryRun {
 const CALLS_AT_ONCE: usize = 8;
 
 /// A call, and what the two components made of it.
-type Rehearsed = (ChangeSet, DryRunReply, DryRunReply);
+type CallComparison = (ChangeSet, DryRunReply, DryRunReply);
 
 /// The differences between two components.
 #[derive(Default)]
@@ -59,7 +59,7 @@ struct Differences {
     writes: u64,
     fuel_was: u64,
     fuel_now: u64,
-    first: Option<Rehearsed>,
+    first: Option<CallComparison>,
 }
 
 /// Makes calls again and tells what differs.
@@ -127,7 +127,7 @@ async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, u64
 }
 
 impl Differences {
-    fn add(mut self, (set, was, now): Rehearsed) -> Differences {
+    fn add(mut self, (set, was, now): CallComparison) -> Differences {
         let fuel = |reply: &DryRunReply| reply.reply.as_ref().map_or(0, |reply| reply.fuel.get());
         let (other_result, other_writes) =
             (result(&was) != result(&now), was.did.writes != now.did.writes);

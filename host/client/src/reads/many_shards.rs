@@ -29,7 +29,7 @@ use crate::reads::Records;
 const LOOKS_MAX: u32 = 4;
 
 /// The records of keys; `None` for an absent key.
-type Found = BTreeMap<Key, Option<Record>>;
+type RecordsByKey = BTreeMap<Key, Option<Record>>;
 
 impl Client {
     /// Reads keys of several shards as they were at one moment.
@@ -51,7 +51,7 @@ impl Client {
     async fn read_unchanged(
         &self,
         parts: &BTreeMap<ShardId, Vec<Key>>,
-    ) -> Result<Option<(Revision, Found)>, RequestError> {
+    ) -> Result<Option<(Revision, RecordsByKey)>, RequestError> {
         let consistency = Consistency::Linearizable;
         let first = parts.iter().map(|(shard, keys)| async move {
             let read = self.read_checked(*shard, keys.clone(), vec![], consistency).await?;

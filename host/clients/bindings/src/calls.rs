@@ -20,11 +20,11 @@ pub enum CallKind {
 }
 
 /// The value that a function returned: of a `result` type the payload of `ok`, or that of `err`.
-pub type Called = Result<Option<Val>, Option<Val>>;
+pub type ReturnValue = Result<Option<Val>, Option<Val>>;
 
 /// A function that ran.
 pub struct Ran {
-    pub value: Called,
+    pub value: ReturnValue,
     /// Of a dry run: what the function did.
     pub did: Option<DryRun>,
 }

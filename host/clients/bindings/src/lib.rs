@@ -9,7 +9,7 @@ mod chain;
 mod connection;
 
 pub use arguments::{lease, watch_from};
-pub use calls::{CallKind, Called, Ran, call};
+pub use calls::{CallKind, Ran, ReturnValue, call};
 pub use chain::Chain;
 pub use connection::Connection;
 pub use failure::{Detail, Failure};

@@ -14,7 +14,7 @@ use crate::run::{Abort, milliseconds, run};
 use crate::streams::{Scan, Watch};
 use crate::transaction::{Attempts, Chain};
 
-type Promised<'env, T> = napi::Result<PromiseRaw<'env, T>>;
+type PromiseOf<'env, T> = napi::Result<PromiseRaw<'env, T>>;
 
 /// A client of a cluster, or of a store in this process.
 #[napi]
@@ -27,7 +27,7 @@ pub fn connect<'env>(
     ticket: String,
     limit_ms: Option<f64>,
     abort: Option<&Abort>,
-) -> Promised<'env, Client> {
+) -> PromiseOf<'env, Client> {
     run(env, abort, async move {
         let limit = limit_ms.map(milliseconds).transpose()?;
         Ok(Client(Arc::new(Connection::connect(&ticket, limit).await?)))
@@ -41,7 +41,7 @@ pub fn open<'env>(
     folder: String,
     shards: u16,
     abort: Option<&Abort>,
-) -> Promised<'env, Client> {
+) -> PromiseOf<'env, Client> {
     run(
         env,
         abort,
@@ -82,7 +82,7 @@ pub struct CallOf {
 
 /// The end of a function.
 #[napi(object)]
-pub struct Called {
+pub struct ReturnValue {
     pub is_error: bool,
     pub value: Option<Buffer>,
     /// Of a dry run: what the function did.
@@ -104,7 +104,7 @@ pub fn expiry_of(ttl_ms: Option<f64>, lease_name: Option<String>) -> Result<Expi
 #[napi]
 impl Client {
     #[napi]
-    pub fn close<'env>(&self, env: &'env Env) -> Promised<'env, ()> {
+    pub fn close<'env>(&self, env: &'env Env) -> PromiseOf<'env, ()> {
         let connection = self.0.clone();
         run(env, None, async move {
             connection.close().await;
@@ -118,7 +118,7 @@ impl Client {
         env: &'env Env,
         key: Buffer,
         abort: Option<&Abort>,
-    ) -> Promised<'env, Option<JsRecord>> {
+    ) -> PromiseOf<'env, Option<JsRecord>> {
         let (client, key) = (self.0.client(), key.to_vec());
         run(env, abort, async move { Ok(client.get(key).await?.as_ref().map(record)) })
     }
@@ -132,7 +132,7 @@ impl Client {
         ttl_ms: Option<f64>,
         lease_name: Option<String>,
         abort: Option<&Abort>,
-    ) -> Promised<'env, Written> {
+    ) -> PromiseOf<'env, Written> {
         let (client, key, value) = (self.0.client(), key.to_vec(), value.to_vec());
         run(env, abort, async move {
             let expiry = expiry_of(ttl_ms, lease_name)?;
@@ -148,7 +148,7 @@ impl Client {
         env: &'env Env,
         key: Buffer,
         abort: Option<&Abort>,
-    ) -> Promised<'env, bool> {
+    ) -> PromiseOf<'env, bool> {
         let (client, key) = (self.0.client(), key.to_vec());
         run(env, abort, async move { Ok(client.delete(key).await?.version.get() > 0) })
     }
@@ -159,7 +159,7 @@ impl Client {
         env: &'env Env,
         prefix: Buffer,
         abort: Option<&Abort>,
-    ) -> Promised<'env, i64> {
+    ) -> PromiseOf<'env, i64> {
         let (client, range) = (self.0.client(), KeyRange::prefix(prefix.to_vec()));
         run(env, abort, async move { Ok(client.delete_range(range, |_| {}).await? as i64) })
     }
@@ -171,7 +171,7 @@ impl Client {
         prefix: Buffer,
         how: ScanHow,
         abort: Option<&Abort>,
-    ) -> Promised<'env, Scan> {
+    ) -> PromiseOf<'env, Scan> {
         let (client, range) = (self.0.client(), KeyRange::prefix(prefix.to_vec()));
         let ScanHow { limit, reverse, keys_only, one_moment } = how;
         let limit = limit as usize;
@@ -190,7 +190,7 @@ impl Client {
         start: Option<String>,
         before: bool,
         abort: Option<&Abort>,
-    ) -> Promised<'env, Watch> {
+    ) -> PromiseOf<'env, Watch> {
         let (client, range) = (self.0.client(), KeyRange::prefix(prefix.to_vec()));
         run(env, abort, async move {
             let from = watch_from(start.as_deref())?;
@@ -216,7 +216,7 @@ impl Client {
         name: String,
         component: Buffer,
         abort: Option<&Abort>,
-    ) -> Promised<'env, String> {
+    ) -> PromiseOf<'env, String> {
         let (client, component) = (self.0.client(), component.to_vec());
         run(env, abort, async move { Ok(client.upload(&name, component).await?.to_string()) })
     }
@@ -228,7 +228,7 @@ impl Client {
         key: Buffer,
         ttl_ms: f64,
         abort: Option<&Abort>,
-    ) -> Promised<'env, String> {
+    ) -> PromiseOf<'env, String> {
         let (client, key) = (self.0.client(), key.to_vec());
         run(env, abort, async move {
             Ok(client.grant_lease(key, milliseconds(ttl_ms)?).await?.id.to_string())
@@ -241,7 +241,7 @@ impl Client {
         env: &'env Env,
         name: String,
         abort: Option<&Abort>,
-    ) -> Promised<'env, ()> {
+    ) -> PromiseOf<'env, ()> {
         let client = self.0.client();
         run(env, abort, async move {
             client.keep_alive(lease(&name)?).await?;
@@ -255,7 +255,7 @@ impl Client {
         env: &'env Env,
         name: String,
         abort: Option<&Abort>,
-    ) -> Promised<'env, i64> {
+    ) -> PromiseOf<'env, i64> {
         let client = self.0.client();
         run(env, abort, async move { Ok(client.revoke_lease(lease(&name)?).await? as i64) })
     }
@@ -267,7 +267,7 @@ impl Client {
         env: &'env Env,
         component: String,
         abort: Option<&Abort>,
-    ) -> Promised<'env, Functions> {
+    ) -> PromiseOf<'env, Functions> {
         let client = self.0.client();
         run(env, abort, async move {
             let functions = client.describe(&component).await?.functions;
@@ -285,7 +285,7 @@ impl Client {
         env: &'env Env,
         call: CallOf,
         abort: Option<&Abort>,
-    ) -> Promised<'env, Called> {
+    ) -> PromiseOf<'env, ReturnValue> {
         let CallOf { component, function, key, args, kind, max_age_ms } = call;
         let (client, key, args) = (self.0.client(), key.to_vec(), args.to_vec());
         run(env, abort, async move {
@@ -304,7 +304,7 @@ impl Client {
             let value = value.map(|value| encode_vals(&[value])).transpose();
             let value = value.map_err(|error| Failure::new("Refused", error.to_string()))?;
             let value = value.map(|value| value.to_vec().into());
-            Ok(Called { is_error, value, did: did.as_ref().map(dry_run) })
+            Ok(ReturnValue { is_error, value, did: did.as_ref().map(dry_run) })
         })
     }
 }

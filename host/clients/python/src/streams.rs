@@ -39,17 +39,17 @@ impl Scan {
 
 /// A watch under way.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Watch(Owned<Arc<Mutex<Told>>>);
+pub struct Watch(Owned<Arc<Mutex<WatchState>>>);
 
 /// A watch, and the last change set that it told: the wait for that one may have been cancelled.
-struct Told {
+struct WatchState {
     watch: aspen_client::Watch,
     last: Option<(Arc<ChangeSet>, String)>,
 }
 
 impl Watch {
     pub fn new(watch: aspen_client::Watch) -> Watch {
-        Watch(Owned::new(Arc::new(Mutex::new(Told { watch, last: None }))))
+        Watch(Owned::new(Arc::new(Mutex::new(WatchState { watch, last: None }))))
     }
 }
 

@@ -20,11 +20,11 @@ use crate::limits::{FINISH_WAIT, SWEEP_EVERY};
 use crate::replica::{Replica, ReplicaError};
 
 /// The transactions that an earlier look found: only those that stay are taken for left behind.
-type Found = BTreeSet<(ShardId, TxnId)>;
+type Sightings = BTreeSet<(ShardId, TxnId)>;
 
 /// Looks at the shards that this node leads until the node is gone.
 pub async fn sweep(node: Weak<NodeContext>) {
-    let mut before = Found::new();
+    let mut before = Sightings::new();
     loop {
         tokio::time::sleep(SWEEP_EVERY).await;
         let Some(node) = node.upgrade() else { return };
@@ -33,7 +33,7 @@ pub async fn sweep(node: Weak<NodeContext>) {
         for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
             looks.push(sweep_shard(&node, replica, &before));
         }
-        let mut found = Found::new();
+        let mut found = Sightings::new();
         while let Some(of_shard) = looks.next().await {
             found.extend(of_shard);
         }
@@ -43,15 +43,15 @@ pub async fn sweep(node: Weak<NodeContext>) {
 }
 
 /// Looks at one shard; returns the transactions found, and tidies those that were there before.
-async fn sweep_shard(node: &NodeContext, replica: Arc<Replica>, before: &Found) -> Found {
+async fn sweep_shard(node: &NodeContext, replica: Arc<Replica>, before: &Sightings) -> Sightings {
     let replica = &*replica;
-    let Ok(Unfinished { locks, commits }) = Unfinished::of(replica).await else {
-        return Found::new();
+    let Ok(UnfinishedTxns { locks, commits }) = UnfinishedTxns::of(replica).await else {
+        return Sightings::new();
     };
     let mut done = node.attempts().take_done(replica.id);
     let is_left = |txn: &TxnId| before.contains(&(replica.id, *txn)) && !node.attempts().has(txn);
     let found = locks.iter().map(|(txn, _)| txn).chain(commits.iter().map(|commit| &commit.txn));
-    let found: Found = found.map(|txn| (replica.id, *txn)).collect();
+    let found: Sightings = found.map(|txn| (replica.id, *txn)).collect();
     let mut work = FuturesUnordered::new();
     for (txn, prepare_id) in locks.into_iter().filter(|(txn, _)| is_left(txn)) {
         work.push(Leftover::Lock(txn, prepare_id).tidy(node, replica));
@@ -75,7 +75,7 @@ async fn sweep_shard(node: &NodeContext, replica: Arc<Replica>, before: &Found) 
 }
 
 /// The transactions of a shard that are not finished everywhere.
-struct Unfinished {
+struct UnfinishedTxns {
     /// Each prepared transaction, with its prepare_id.
     locks: Vec<(TxnId, u64)>,
     commits: Vec<UnfinishedCommit>,
@@ -88,8 +88,8 @@ struct UnfinishedCommit {
     finishes: Vec<(ShardId, Finish)>,
 }
 
-impl Unfinished {
-    async fn of(replica: &Replica) -> Result<Unfinished, HostError> {
+impl UnfinishedTxns {
+    async fn of(replica: &Replica) -> Result<UnfinishedTxns, HostError> {
         let look = replica.reader.inspect(|_, resident, _| {
             let all = &resident.locks;
             let locks = all.all_prepared().map(|(txn, held)| (*txn, held.prepare_id)).collect();
@@ -99,7 +99,7 @@ impl Unfinished {
                 finishes: decision.finishes(*txn),
             };
             let commits = committed.map(commit).collect();
-            Ok(Unfinished { locks, commits })
+            Ok(UnfinishedTxns { locks, commits })
         });
         look.await
     }

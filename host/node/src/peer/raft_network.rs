@@ -63,7 +63,8 @@ fn fitting(entries: &[RaftEntry]) -> usize {
 }
 
 /// A stream of Raft's answers to appended entries.
-type Appended<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type AppendReplies<'a> =
+    BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Holds a request without entries back for [`COMMIT_WAIT`]: it says only what is committed, and the next request
 /// says so too. Raft counts no answer for a request that is left out.
@@ -118,7 +119,7 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<Appended<'s>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'s, Result<AppendReplies<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {

@@ -43,7 +43,7 @@ struct Waiting {
 }
 
 /// The end of a wait.
-pub struct Waited {
+pub struct WaitEnd {
     /// No key of the range changed up to this revision.
     pub unchanged: Revision,
     /// Keys of the range may have changed after it.
@@ -66,17 +66,17 @@ impl Watchers {
         range: &KeyRange,
         after: Revision,
         until: Instant,
-    ) -> Waited {
+    ) -> WaitEnd {
         let Some(mut watcher) = self.enter(range, after) else {
-            return Waited { unchanged: after, is_woken: true };
+            return WaitEnd { unchanged: after, is_woken: true };
         };
         let left = until.saturating_duration_since(Instant::now());
         let read = pin!(self.read_for_all(reader));
         let waited = match timeout(left, select(&mut watcher.woken, read)).await {
-            Ok(Either::Left((Ok(unchanged), _))) => Waited { unchanged, is_woken: true },
+            Ok(Either::Left((Ok(unchanged), _))) => WaitEnd { unchanged, is_woken: true },
             _ => watcher.leave(),
         };
-        Waited { unchanged: waited.unchanged.max(after), ..waited }
+        WaitEnd { unchanged: waited.unchanged.max(after), ..waited }
     }
 
     /// Adds one who waits. Returns `None` if the others are beyond `after`: change sets between would be missed.
@@ -149,14 +149,14 @@ impl Watchers {
 
 impl Watcher<'_> {
     /// Ends the wait. Its time is over, but it may have been woken at the same moment.
-    fn leave(mut self) -> Waited {
+    fn leave(mut self) -> WaitEnd {
         let mut waiting = self.watchers.waiting();
         let is_unchanged = waiting.ranges.remove(&self.number).is_some();
         let through = waiting.through;
         drop(waiting);
         match self.woken.try_recv() {
-            Ok(unchanged) => Waited { unchanged, is_woken: true },
-            Err(_) => Waited { unchanged: through, is_woken: !is_unchanged },
+            Ok(unchanged) => WaitEnd { unchanged, is_woken: true },
+            Err(_) => WaitEnd { unchanged: through, is_woken: !is_unchanged },
         }
     }
 }

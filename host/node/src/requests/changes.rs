@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::context::{NodeContext, find};
 use crate::limits::{CHANGES_FRESH_EVERY, CHANGES_READ_BYTES};
-use crate::replica::{Replica, Waited, failed};
+use crate::replica::{Replica, WaitEnd, failed};
 use crate::requests::checked::checked;
 
 /// Answers with a page of change sets; waits for one if none is there.
@@ -75,7 +75,7 @@ async fn wait(
     request: &ChangesRequest,
     mut after: Revision,
     until: Instant,
-) -> Result<Waited, ErrorReply> {
+) -> Result<WaitEnd, ErrorReply> {
     loop {
         let look = until.min(Instant::now() + CHANGES_FRESH_EVERY);
         let waited = replica.watchers.wait(&replica.reader, &request.range, after, look).await;

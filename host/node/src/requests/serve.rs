@@ -45,7 +45,7 @@ use crate::views;
 
 /// The facts that become known of a request while it is answered.
 #[derive(Default)]
-struct Served {
+struct RequestFacts {
     /// Held until the answer is made: see `context/grants.rs`.
     client: Option<Arc<KnownClient>>,
     /// The meters of the prefixes that the request counts for.
@@ -56,30 +56,33 @@ struct Served {
 /// Answers one request of a client.
 pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Bytes {
     let (from, begun) = (origin.id, Instant::now());
-    let (shard, result, Served { client, prefixes, .. }) = match decode::<Timed<Request>>(&body) {
-        Ok(Timed { time, message: request }) => {
-            let (shard, kind, mut served) =
-                (shard_of(&request), kind_of(&request), Served::default());
-            let function = node.figures().logs_slow().then(|| function_of(&request));
-            let span = span_of(from, kind, shard, &request);
-            let result = authorized(node, origin, time, request, &mut served);
-            let result = result.instrument(span.clone()).await;
-            let took = begun.elapsed();
-            span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "answered"));
-            node.figures().note(kind, end_of(&result), took);
-            note_conflicts(node, &result);
-            if let Some(function) = function
-                && kind != RequestKind::Watch
-                && node.figures().is_slow(took)
-            {
-                SlowRequest { from, kind, shard, function }.log(took, &served.waits);
+    let (shard, result, RequestFacts { client, prefixes, .. }) =
+        match decode::<Timed<Request>>(&body) {
+            Ok(Timed { time, message: request }) => {
+                let (shard, kind, mut served) =
+                    (shard_of(&request), kind_of(&request), RequestFacts::default());
+                let function = node.figures().logs_slow().then(|| function_of(&request));
+                let span = span_of(from, kind, shard, &request);
+                let result = authorized(node, origin, time, request, &mut served);
+                let result = result.instrument(span.clone()).await;
+                let took = begun.elapsed();
+                span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "answered"));
+                node.figures().note(kind, end_of(&result), took);
+                note_conflicts(node, &result);
+                if let Some(function) = function
+                    && kind != RequestKind::Watch
+                    && node.figures().is_slow(took)
+                {
+                    SlowRequest { from, kind, shard, function }.log(took, &served.waits);
+                }
+                (shard, result, served)
             }
-            (shard, result, served)
-        }
-        Err(error) => {
-            (None, Err(ErrorReply::Malformed { reason: error.to_string() }), Served::default())
-        }
-    };
+            Err(error) => (
+                None,
+                Err(ErrorReply::Malformed { reason: error.to_string() }),
+                RequestFacts::default(),
+            ),
+        };
     if let Some(what) = result.as_ref().err().and_then(denial) {
         audit::note_refusal(node, AuditKind::Denial, origin, &what);
     }
@@ -122,7 +125,7 @@ async fn authorized(
     origin: Origin,
     time: Timestamp,
     mut request: Request,
-    served: &mut Served,
+    served: &mut RequestFacts,
 ) -> Result<Response, ErrorReply> {
     let from = origin.id;
     if node.access().is_trusted(from) {

@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
-use crate::state::{Flush, Moved, SqliteState, StateFile, tidy};
+use crate::state::{Flush, MovedState, SqliteState, StateFile, tidy};
 use crate::types::LogId;
 
 /// Work to be done on the file.
@@ -38,7 +38,7 @@ enum FileWork {
 }
 
 /// The writes of a flush.
-type Written = (Memtables, Arc<ChangeBatches>);
+type FlushedWrites = (Memtables, Arc<ChangeBatches>);
 
 /// The result of work on the file.
 pub enum FileResult {
@@ -159,7 +159,7 @@ impl Flusher {
 async fn work(mut tasks: mpsc::Receiver<FileTask>) {
     // Apply may still read the memtables that were just written. The last owner to drop them frees some
     // hundred thousand pieces of memory. They stay here until the next flush, so that owner is not apply.
-    let mut written = Written::default();
+    let mut written = FlushedWrites::default();
     while let Some(task) = tasks.recv().await {
         drop(written);
         written = task.run();
@@ -168,7 +168,7 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
 
 impl FileTask {
     /// Does the work, gives the file back, and returns the writes of a flush.
-    pub fn run(self) -> Written {
+    pub fn run(self) -> FlushedWrites {
         let Self { mut file, work, done } = self;
         let (file, result, written) = match work {
             FileWork::Flush(flush) => {
@@ -177,11 +177,11 @@ impl FileTask {
                 (file, result, (flush.memtables, flush.changes))
             }
             FileWork::Tidy(current) => match tidy(&mut file, &current) {
-                Ok(Some(Moved { state, file: moved })) => {
+                Ok(Some(MovedState { state, file: moved })) => {
                     let result = FileResult::Moved { file: moved, old: Box::new(file) };
-                    (state, Ok(result), Written::default())
+                    (state, Ok(result), FlushedWrites::default())
                 }
-                other => (file, other.map(|_| FileResult::Tidied), Written::default()),
+                other => (file, other.map(|_| FileResult::Tidied), FlushedWrites::default()),
             },
         };
         // Apply may have panicked since.

@@ -14,7 +14,7 @@ use aspen_core::view::{Alias, Components, HostError, Record, View};
 use bytes::Bytes;
 use rusqlite::Connection;
 
-use crate::memtable::{Memtable, Memtables, Merged};
+use crate::memtable::{Memtable, Memtables, MergeIterator};
 use crate::state::SqliteView;
 
 /// A view through memtables.
@@ -55,7 +55,7 @@ impl View for OverlayView<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        let mut above = Merged::new(self.newest_first(), range, reverse).peekable();
+        let mut above = MergeIterator::new(self.newest_first(), range, reverse).peekable();
         let mut goes_on = true;
         SqliteView(self.db).scan(range, reverse, &mut |key, record| {
             let is_due = |above: &Key| match reverse {

@@ -34,7 +34,7 @@ pub enum PastRefusal {
 }
 
 /// The records before the changes that are undone.
-struct Undone<'a> {
+struct UndoBuffer<'a> {
     range: &'a KeyRange,
     at: At,
     records: Memtable,
@@ -42,7 +42,7 @@ struct Undone<'a> {
     refusal: Option<PastRefusal>,
 }
 
-impl Undone<'_> {
+impl UndoBuffer<'_> {
     /// Undoes a change set, unless it is of the moment or an earlier one. Returns false if the past cannot be read.
     fn take(&mut self, set: &ChangeSet) -> bool {
         if matches!(self.at, At::Time(time) if set.time <= time) {
@@ -91,7 +91,7 @@ impl StateReader {
         let view = self.pin_now()?;
         let present = view.header();
         let mut undone =
-            Undone { range, at, records: Memtable::default(), bytes: 0, refusal: None };
+            UndoBuffer { range, at, records: Memtable::default(), bytes: 0, refusal: None };
         let read =
             self.changes(after, &mut |set| set.revision <= present.revision && undone.take(set))?;
         if let Err(log) = read {

@@ -27,7 +27,7 @@ use super::{change_rows, records, schema};
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files::{sync_folder, sync_if_present, with_suffix};
 use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_WAIT};
-use crate::memtable::{ChangeBatches, Memtables, Merged};
+use crate::memtable::{ChangeBatches, Memtables, MergeIterator};
 use crate::types::{LogId, StoredMembership};
 
 /// All changes of some whole batches.
@@ -143,7 +143,7 @@ impl SqliteState {
     fn write_all(&mut self, flush: &Flush) -> Result<(), StateFileError> {
         let Flush { memtables, changes, resident, progress, membership } = flush;
         self.run("BEGIN IMMEDIATE")?;
-        for (key, record) in Merged::new(memtables.newest_first(), &KeyRange::all(), false) {
+        for (key, record) in MergeIterator::new(memtables.newest_first(), &KeyRange::all(), false) {
             match record {
                 Some(record) => records::set(&self.db, key, record)?,
                 None => records::remove(&self.db, key)?,

@@ -18,14 +18,17 @@ use crate::files;
 use crate::limits::{STATE_WASTE_BYTES_MAX, WAL_AT_REST_BYTES_MAX};
 
 /// A state in a new file.
-pub struct Moved {
+pub struct MovedState {
     pub state: SqliteState,
     pub file: StateFile,
 }
 
 /// Empties the write-ahead log of the state in `current`, and copies the state to a new file if most of the
 /// old one is empty.
-pub fn tidy(state: &mut SqliteState, current: &StateFile) -> Result<Option<Moved>, StoreError> {
+pub fn tidy(
+    state: &mut SqliteState,
+    current: &StateFile,
+) -> Result<Option<MovedState>, StoreError> {
     let path = &current.path;
     let emptied = match state.wal_bytes() > WAL_AT_REST_BYTES_MAX {
         true => state.checkpoint(),
@@ -51,7 +54,7 @@ pub fn tidy(state: &mut SqliteState, current: &StateFile) -> Result<Option<Moved
     files::publish(&new, &file.path)?;
     let opened = state.go_over_to(&file.path).map_err(StateFileError::into_sqlite);
     let state = opened.context(StateStorageSnafu { what: "opening", path: &file.path })?;
-    Ok(Some(Moved { state, file }))
+    Ok(Some(MovedState { state, file }))
 }
 
 fn copy(state: &SqliteState, new: &Path) -> Result<(), StoreError> {
