@@ -7,7 +7,7 @@ use crate::value;
 /// A value and its history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned {
-    /// The value.
+    /// The bytes that were written last.
     pub value: Vec<u8>,
     /// The number of writes to the key since it was created: 1, 2, 3, ...
     pub version: u64,
@@ -20,7 +20,7 @@ pub struct Versioned {
 /// A key with its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// The key.
+    /// The bytes of the whole key.
     pub key: Vec<u8>,
     /// Its value and history.
     pub record: Versioned,

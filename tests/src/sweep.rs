@@ -23,7 +23,6 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(20);
 /// The last line that one run prints, as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Summary {
-    /// The seed.
     pub seed: u64,
     /// Hash of its trace.
     pub trace: String,
@@ -40,7 +39,6 @@ pub struct Summary {
 /// A seed that did not pass.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The seed.
     pub seed: u64,
     /// Its error output: the promise that is broken.
     pub what: String,
@@ -66,7 +64,6 @@ pub struct Sweep {
     pub program: PathBuf,
     /// Its arguments before the seed.
     pub args: Vec<String>,
-    /// The seeds.
     pub seeds: std::ops::Range<u64>,
     /// Processes at a time.
     pub jobs: usize,

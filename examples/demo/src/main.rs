@@ -29,7 +29,7 @@ struct Options {
     /// The function's crate.
     #[arg(long, default_value = "examples/purchases")]
     function: PathBuf,
-    /// The purchases.
+    /// The CSV file with the purchases to count.
     #[arg(long, default_value = "examples/purchases/purchases.csv")]
     input: PathBuf,
     /// Calls in flight at the same time.

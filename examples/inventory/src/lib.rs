@@ -19,7 +19,7 @@ const GIVEN_BACK_MAX: usize = 300;
 
 /// The value of `{ITEM} "levels"`. Units that lapsed are still among the reserved ones.
 #[derive(Default, Serialize, Deserialize)]
-struct Kept {
+struct StoredLevels {
     free: u64,
     reserved: u64,
     sold: u64,
@@ -136,31 +136,31 @@ fn until_key(item: &Key) -> Key {
     item.clone().part("until")
 }
 
-fn kept(item: &Key) -> Kept {
+fn kept(item: &Key) -> StoredLevels {
     store::get_as(item.clone().part("levels")).unwrap_or_default()
 }
 
-fn keep(item: &Key, kept: &Kept) {
+fn keep(item: &Key, kept: &StoredLevels) {
     store::put_as(item.clone().part("levels"), kept);
 }
 
 /// Returns the levels for a caller. Reservations that lapsed count as free, though only the next call that
 /// writes takes them away.
 fn levels(item: &Key) -> Result<Levels, String> {
-    let Kept { free, reserved, sold } = kept(item);
+    let StoredLevels { free, reserved, sold } = kept(item);
     let lapsed: u64 = lapsed(item)?.iter().map(|lapsed| lapsed.units).sum();
     Ok(Levels { free: free + lapsed, reserved: reserved - lapsed, sold })
 }
 
 /// A reservation whose time is over.
-struct Lapsed {
+struct LapsedReservation {
     order: String,
     until_ms: u64,
     units: u64,
 }
 
 /// Returns the reservations whose time is over, the first to end first.
-fn lapsed(item: &Key) -> Result<Vec<Lapsed>, String> {
+fn lapsed(item: &Key) -> Result<Vec<LapsedReservation>, String> {
     let (until, now) = (until_key(item), context::time_ms());
     let mut all = vec![];
     for key in store::below(&until).take(GIVEN_BACK_MAX).map(|item| item.key) {
@@ -173,7 +173,7 @@ fn lapsed(item: &Key) -> Result<Vec<Lapsed>, String> {
         let Some(Order::Reserved { units, .. }) = store::get_as(order_key(item, &order)) else {
             return Err(format!("order {order} has an end and is not reserved"));
         };
-        all.push(Lapsed { order, until_ms, units });
+        all.push(LapsedReservation { order, until_ms, units });
     }
     Ok(all)
 }
@@ -185,14 +185,14 @@ fn give_back_lapsed(item: &Key) -> Result<u32, String> {
         return Ok(0);
     }
     let mut kept = kept(item);
-    for Lapsed { order, until_ms, units } in &lapsed {
+    for LapsedReservation { order, until_ms, units } in &lapsed {
         give_back(item, order, *units, *until_ms, &mut kept);
     }
     keep(item, &kept);
     Ok(lapsed.len() as u32)
 }
 
-fn give_back(item: &Key, order: &str, units: u64, until_ms: u64, kept: &mut Kept) {
+fn give_back(item: &Key, order: &str, units: u64, until_ms: u64, kept: &mut StoredLevels) {
     kept.reserved -= units;
     kept.free += units;
     store::delete(order_key(item, order));

@@ -75,7 +75,7 @@ pub fn find(seeds: impl IntoIterator<Item = u64>, scenario: impl Fn(&mut Sim)) -
 /// A seed at which a scenario failed.
 #[derive(Debug)]
 pub struct Failure {
-    /// The seed.
+    /// The seed that repeats this run.
     pub seed: u64,
     /// The steps, in order.
     pub steps: Vec<String>,

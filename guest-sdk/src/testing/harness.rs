@@ -4,7 +4,7 @@ use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread;
 
-use super::host::{self, Crashed};
+use super::host::{self, NodeCrash};
 use super::world::{World, Writes};
 use crate::prefix::prefix_end;
 use crate::record::{Item, Versioned};
@@ -92,7 +92,7 @@ impl Harness {
         let (result, _) = self.attempt(function);
         self.world.host_calls_left = None;
         if let Err(panic) = result
-            && !panic.is::<Crashed>()
+            && !panic.is::<NodeCrash>()
         {
             resume_unwind(panic);
         }

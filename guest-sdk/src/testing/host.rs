@@ -12,7 +12,7 @@ use super::world::World;
 use crate::record::{Page, Versioned};
 
 /// Unwinds a function whose node crashes.
-pub(super) struct Crashed;
+pub(super) struct NodeCrash;
 
 thread_local! {
     /// The world of the call that runs on this thread.
@@ -37,7 +37,7 @@ fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
         let running = running.as_mut();
         let world = running.expect("store and context work inside Harness::call and run");
         if let Some(left) = &mut world.host_calls_left {
-            *left = left.checked_sub(1).unwrap_or_else(|| resume_unwind(Box::new(Crashed)));
+            *left = left.checked_sub(1).unwrap_or_else(|| resume_unwind(Box::new(NodeCrash)));
         }
         use_world(world)
     })

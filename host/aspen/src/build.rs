@@ -37,7 +37,6 @@ pub struct BuildOptions {
 /// A component, ready to upload.
 #[derive(Clone, Debug)]
 pub struct BuiltComponent {
-    /// The component.
     pub component: Vec<u8>,
     /// Its file: in the folder of the core module, as `NAME.component.wasm`.
     pub path: PathBuf,

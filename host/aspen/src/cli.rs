@@ -93,12 +93,10 @@ pub struct Cli {
     #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG_FORMAT", value_name = "FORM", default_value = "text")]
     pub log_format: LogFormat,
 
-    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a cluster on this machine, in the foreground; Ctrl-C stops it.
@@ -200,7 +198,7 @@ pub enum Command {
     Audit(Audit),
     /// Print the completions for a shell: `source <(aspen completions bash)`.
     Completions {
-        /// The shell.
+        /// The shell that will read the completions.
         shell: Shell,
     },
     /// Write the manual pages into a folder: `aspen.1`, and one for each command.

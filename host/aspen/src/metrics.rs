@@ -233,6 +233,9 @@ impl Nodes {
         let help = "Entries that the replica has applied.";
         let applied = self.each_replica(|_, replica| replica.applied.get());
         counters(out, "replica_applied_entries", help, applied)?;
+        let help = "Commits of the shard that the replica has applied: its revision.";
+        let commits = self.each_replica(|_, replica| replica.revision.get());
+        counters(out, "shard_commits", help, commits)?;
         let help = "Entries in the replica's log that it has not applied.";
         let lag = self.each_replica(|_, replica| {
             replica.last.get().saturating_sub(replica.applied.get()) as f64

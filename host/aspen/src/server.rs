@@ -110,7 +110,6 @@ impl BoundServer {
         Identity { listen: self.listen, is_restoring: self.is_restoring, ..identity }
     }
 
-    /// The folder.
     pub fn folder(&self) -> &Folder {
         &self.folder
     }
@@ -196,12 +195,10 @@ impl Server {
         self.transport.serve(Arc::new(NodeHandler(self.node.clone())));
     }
 
-    /// The node.
     pub fn node(&self) -> &Arc<ShardedRaftNode> {
         &self.node
     }
 
-    /// Its folder.
     pub fn folder(&self) -> &Folder {
         &self.folder
     }

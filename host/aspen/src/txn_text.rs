@@ -26,7 +26,7 @@ use std::vec::IntoIter;
 use aspen_core::ids::{LeaseId, Revision, Version};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::transaction::{
-    Compare, Expectation, Expiry, Operation, Read, Relation, Transact, WriteOp,
+    BuildError, Compare, Expectation, Expiry, Operation, Read, Relation, Transact, WriteOp,
 };
 use snafu::Snafu;
 
@@ -121,11 +121,11 @@ impl Words {
     }
 
     fn key(&mut self) -> Result<Key, Problem> {
-        Ok(Key::new(self.next("a key")?.bytes)?)
+        Ok(Key::new(self.next("a key")?.bytes).map_err(BuildError::from)?)
     }
 
     fn value(&mut self) -> Result<Value, Problem> {
-        Ok(Value::new(self.next("a value")?.bytes)?)
+        Ok(Value::new(self.next("a value")?.bytes).map_err(BuildError::from)?)
     }
 
     fn number(&mut self, wanted: &'static str) -> Result<u64, Problem> {

@@ -6,7 +6,8 @@
 //! one word. Promises that [`split`] reads back the text of [`word`].
 //! Leaves out the meaning of words (`txn_text.rs`).
 
-use aspen_core::key::{EscapeError, KeyError, ValueError, escape, read_escape};
+use aspen_core::key::{EscapeError, escape, read_escape};
+use aspen_core::transaction::BuildError;
 use snafu::Snafu;
 
 /// One word of a line.
@@ -35,12 +36,9 @@ pub enum Problem {
     /// A backslash that begins no escape.
     #[snafu(display("{source}"), context(false))]
     Escape { source: EscapeError },
-    /// A key outside its limits.
+    /// A key or a value outside its limits.
     #[snafu(display("{source}"), context(false))]
-    Key { source: KeyError },
-    /// A value outside its limits.
-    #[snafu(display("{source}"), context(false))]
-    Value { source: ValueError },
+    Limit { source: BuildError },
 }
 
 /// Returns the words of a line, up to a comment.

@@ -91,10 +91,12 @@ fn process_functions_in_other_languages_do_what_the_one_in_rust_does() {
 
 /// The rows of the table in docs/functions.md: a call, and its results in JavaScript and in Python. `None` is a
 /// fault.
-const ROWS: [(&[&str], Option<&str>, Option<&str>); 10] = [
+const ROWS: [(&[&str], Option<&str>, Option<&str>); 12] = [
     (&["same-u32", "2147483648"], Some("0"), Some("2147483648")),
     (&["same-in-result", "2147483648"], Some("2147483648"), Some("2147483648")),
     (&["show-s64", "--", "-5"], Some("18446744073709551611"), Some("-5")),
+    (&["show-first", "[-5]"], Some("-5"), Some("-5")),
+    (&["show-mended", "--", "-5"], Some("-5"), Some("-5")),
     (&["minus-five"], None, Some("-5")),
     (&["three-hundred"], Some("44"), None),
     (&["half-a-pair"], Some("\u{fffd}"), None),

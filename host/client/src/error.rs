@@ -1,10 +1,8 @@
 //! The errors of a [`crate::Client`].
 //!
 //! Promises one narrow enum for each kind of operation, made from [`RequestError`] where the cause is the
-//! same for all kinds, and that the `Debug` of each prints its text (`error/text.rs`). Leaves out the errors
+//! same for all kinds, and that the `Debug` of each prints its text (`core/error_text`). Leaves out the errors
 //! of typed calls (`typed/error.rs`).
-
-mod text;
 
 use std::time::Duration;
 
@@ -18,8 +16,8 @@ use aspen_core::val::{Val, ValError};
 use aspen_net::{NetError, TicketError};
 use snafu::Snafu;
 
-pub(crate) use text::debug_is_text;
-pub use text::text_of;
+pub(crate) use aspen_core::error_text::debug_is_text;
+pub use aspen_core::error_text::text_of;
 
 debug_is_text!(
     ConnectError,
@@ -316,6 +314,26 @@ mod tests {
         check(&unreached, "cannot reach the cluster: access denied: unknown key");
         let boxed: Box<dyn std::error::Error> = Invalid::Empty.into();
         check(&boxed, "the request is empty");
+
+        // The errors of the types that this crate exports with its own.
+        let same = |error: &dyn std::error::Error| check(&error, &error.to_string());
+        same(&Key::new("").unwrap_err());
+        same(&crate::Value::new(vec![0; aspen_core::limits::VALUE_BYTES_MAX + 1]).unwrap_err());
+        same(&BuildError::from(Key::new("").unwrap_err()));
+        same(&NameError::Length { bytes: 0 });
+        same(&aspen_core::ids::LeaseIdError);
+        same(&"x".parse::<crate::ComponentHash>().unwrap_err());
+        same(&"x".parse::<crate::Permission>().unwrap_err());
+        same(&"x".parse::<crate::PeerId>().unwrap_err());
+        same(&TokenError::Damaged);
+        same(&TicketError::Prefix);
+        same(&ValError::Short);
+        same(&crate::VerificationError::Gone);
+        same(&crate::typed::Change::NoFunction);
+        same(&crate::typed::Mismatch::new("a string", &Val::Bool(true)));
+        let source = Box::new(crate::wave::WaveError::Missing { label: "to".into() });
+        let inside = crate::wave::WaveError::Inside { place: "order".into(), source };
+        check(&inside, "order: field to is missing");
     }
 }
 

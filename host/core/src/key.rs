@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use snafu::{Snafu, ensure};
 
+use crate::error_text::debug_is_text;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub use escape::{EscapeError, escape, read_escape, unescape};
@@ -25,11 +26,13 @@ pub use pattern::{Pattern, PatternError};
 pub struct Key(Bytes);
 
 /// The error for bytes of a length that no [`Key`] has.
-#[derive(Clone, Debug, Snafu, PartialEq, Eq)]
+#[derive(Clone, Snafu, PartialEq, Eq)]
 #[snafu(display("key is {bytes} bytes, allowed are 1 to {KEY_BYTES_MAX}"))]
 pub struct KeyError {
     bytes: usize,
 }
+
+debug_is_text!(KeyError);
 
 impl Key {
     /// Checks the length and wraps the bytes.
@@ -100,11 +103,13 @@ impl fmt::Debug for Key {
 pub struct Value(Bytes);
 
 /// The error for bytes of a length that no [`Value`] has.
-#[derive(Clone, Debug, Snafu, PartialEq, Eq)]
+#[derive(Clone, Snafu, PartialEq, Eq)]
 #[snafu(display("value is {bytes} bytes, limit is {VALUE_BYTES_MAX}"))]
 pub struct ValueError {
     bytes: usize,
 }
+
+debug_is_text!(ValueError);
 
 impl Value {
     /// Checks the length and wraps the bytes.

@@ -9,6 +9,7 @@
 //!
 //! Rooms, bottom to top; each uses only those above it in this list:
 //! - `limits`: the bounds of the state machine
+//! - `error_text`: the text of an error with its causes
 //! - `key`: keys, values, ranges of keys, and patterns of keys and names
 //! - `ids`: numbers, names and hashes, each with a type of its own
 //! - `val`: typed values of functions
@@ -76,8 +77,10 @@
 //! **query** (a call that changes nothing), **schedule** (a call that the shard makes later), **fuel**
 //! (the unit of a guest's work), **profile** (the settings with which functions run), **guest** (the
 //! code of a component), **host** (Aspen).
+//! A **name** is the text, an alias is the thing that has it; `RemoveName` and `TooManyNames` are about aliases.
 
 pub mod limits;
+pub mod error_text;
 pub mod key;
 pub mod ids;
 pub mod val;

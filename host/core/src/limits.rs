@@ -1,4 +1,4 @@
-//! The limits of the replicated state machine, each with its reason, and four limits of a node.
+//! The limits of the replicated state machine, each with its reason, and some limits of a node.
 //!
 //! Cluster limits take part in replicated decisions. A change of one changes what a log entry does: it
 //! is a change of format. Process limits are each node's own. Most of them (queues, timeouts, frames)
@@ -87,7 +87,7 @@ pub const UPLOAD_IDLE_MS: u64 = 900_000;
 pub const COMPONENTS_MAX: usize = 1000;
 
 /// Aliases that a shard keeps; one more is refused.
-pub const NAMES_MAX: usize = 1000;
+pub const ALIASES_MAX: usize = 1000;
 
 /// Components that an alias remembers, with the present one. The oldest is forgotten first; its
 /// component is removed unless another alias has it.
@@ -129,12 +129,6 @@ pub const SCAN_ENTRIES_MAX: usize = 1000;
 /// A client's page ends before that entry, but holds one entry. So a page has at most this much
 /// plus one entry.
 pub const SCAN_PAGE_BYTES: usize = 1 << 20;
-
-/// Bytes in one page of change sets: it ends before the set that passes them, but has one.
-pub const CHANGES_PAGE_BYTES: usize = 1 << 20;
-
-/// Longest time, in milliseconds, for which a request for changes waits.
-pub const CHANGES_WAIT_MS_MAX: u32 = 30_000;
 
 /// Schedules of a shard.
 pub const SCHEDULES_MAX: usize = 1000;
@@ -282,7 +276,13 @@ const _: () = assert!(
 );
 const _: () = assert!(SESSION_BYTES_MAX > VALS_BYTES_MAX + 4096);
 
-// Process limits: memory of one node.
+// Process limits: the answers and the memory of one node.
+
+/// Bytes in one page of change sets: it ends before the set that passes them, but has one.
+pub const CHANGES_PAGE_BYTES: usize = 1 << 20;
+
+/// Longest time, in milliseconds, for which a request for changes waits.
+pub const CHANGES_WAIT_MS_MAX: u32 = 30_000;
 
 /// Keys that a dry run names of those that the function read.
 pub const QUERY_READS_MAX: usize = 1024;

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
-    COMPONENTS_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX,
-    LEASE_TTL_MS_MAX, LEASES_MAX, NAMES_MAX, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX,
-    READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX, TXN_BYTES_MAX,
-    TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    ALIASES_MAX, COMPONENTS_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX,
+    LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX,
+    RESULTS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
+    TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 
 /// The reasons for which a command is not tried.
@@ -174,7 +174,7 @@ impl fmt::Display for Refusal {
                 write!(f, "{UPLOADS_MAX} other uploads are under way, try again")
             }
             Self::UploadIncomplete => write!(f, "parts of the upload are missing or wrong"),
-            Self::TooManyNames => full(f, NAMES_MAX, "names, no more fit"),
+            Self::TooManyNames => full(f, ALIASES_MAX, "names, no more fit"),
             Self::WrongShard { shard } => write!(f, "the key lives on shard {shard}"),
             Self::TooManySchedules => full(f, SCHEDULES_MAX, "schedules, no more fit"),
             Self::IntervalOutOfRange { every_ms } => {

@@ -1,10 +1,9 @@
 //! [`View`]: the records, components and aliases of a shard at one revision, to read.
 //!
-//! Seven implementations live in this repository. Four hold or find the data: the SQLite file, the memtables
-//! over the file, and the changes of a batch over both (`aspen-store`), and maps in memory
-//! ([`crate::state::Model`]). [`crate::across::ReadAhead`] holds the reads of one function. Two wrap another
-//! view, note the reads and give its components: one for queries ([`crate::apply::ReadTrace`]), one for
-//! locks (`apply/guard.rs`).
+//! Some implementations hold or find the data: the SQLite file and the memtables over it (`aspen-store`), maps in
+//! memory ([`crate::state::Model`]), and the reads of one function ([`crate::across::ReadAhead`]). The others wrap
+//! a view to note or check its reads: for queries ([`crate::apply::ReadTrace`]), for locks (`apply/guard.rs`), and
+//! for the reach of a function (`apply/reach.rs`).
 //!
 //! An error from a view is a failure of this machine. The replica then stops: a replica that goes on would
 //! give another answer than its peers gave.

@@ -12,7 +12,7 @@ use aspen_core::codec::decode;
 use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, ShardId, Timestamp};
 use aspen_core::key::Key;
-use aspen_core::limits::{ALIAS_HISTORY_MAX, COMPONENTS_MAX, NAMES_MAX};
+use aspen_core::limits::{ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENTS_MAX};
 use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::refusal::Refusal;
@@ -186,7 +186,7 @@ fn history_is_bounded_and_lets_components_go() {
 fn names_and_components_are_bounded() {
     let mut shard = Shard::default();
     shard.upload("n0", "one");
-    for n in 1..NAMES_MAX {
+    for n in 1..ALIASES_MAX {
         assert_eq!(shard.point(&format!("n{n}"), "one"), Outcome::Pointed);
     }
     assert_eq!(shard.point("more", "one"), refused(Refusal::TooManyNames));

@@ -47,7 +47,7 @@ pub struct WasmFunctions {
     level: Level,
     check: Option<CompileCheck>,
     #[cfg(madsim)]
-    planted: crate::planted::Planted,
+    planted: crate::planted::PlantedDefects,
 }
 
 impl WasmFunctions {
@@ -68,7 +68,7 @@ impl WasmFunctions {
 
     /// Returns the defects planted in this engine.
     #[cfg(madsim)]
-    pub fn planted(&self) -> &crate::planted::Planted {
+    pub fn planted(&self) -> &crate::planted::PlantedDefects {
         &self.planted
     }
 

@@ -15,13 +15,13 @@ pub const NEXT_PROFILE: ProfileId = ProfileId::new(u32::MAX);
 
 /// The defects planted in one engine.
 #[derive(Default)]
-pub struct Planted {
+pub struct PlantedDefects {
     leaks_clock: AtomicBool,
     is_newer: AtomicBool,
     calls: AtomicU64,
 }
 
-impl Planted {
+impl PlantedDefects {
     /// Makes results depend on this machine's clock, or ends that.
     pub fn leak_clock(&self, leaks: bool) {
         self.leaks_clock.store(leaks, Ordering::Relaxed);

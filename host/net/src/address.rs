@@ -10,6 +10,7 @@ use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 
+use aspen_core::error_text::debug_is_text;
 use aspen_core::placement::is_host_name;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use snafu::{OptionExt, Snafu};
@@ -31,11 +32,13 @@ pub enum Address {
 pub struct HostName(&'static str);
 
 /// A text that is no address.
-#[derive(Debug, Snafu, Clone, PartialEq, Eq)]
+#[derive(Snafu, Clone, PartialEq, Eq)]
 #[snafu(display("{text:?} is no address (ip:port or name:port)"))]
 pub struct AddressError {
     text: String,
 }
+
+debug_is_text!(AddressError);
 
 impl Address {
     /// Returns the address of a socket; `None` for a host name.

@@ -64,7 +64,7 @@ pub enum NetError {
     },
     /// The peer took the request and says that no reply will come.
     #[snafu(display("peer {} gave no reply: {cause}", peer.addr))]
-    Unanswered { peer: PeerAddr, cause: Unanswered },
+    Unanswered { peer: PeerAddr, cause: NoReplyCause },
     /// The request is larger than a frame may be.
     #[snafu(display("request is {bytes} bytes, limit is {limit}"))]
     TooLarge {
@@ -78,9 +78,9 @@ pub enum NetError {
     Closed,
 }
 
-/// Why a peer that took a request sends no reply.
+/// The reason why a peer that took a request sends no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unanswered {
+pub enum NoReplyCause {
     /// The reply is larger than a frame may be.
     ReplyTooLarge,
     /// The handler ended without a reply.
@@ -102,7 +102,7 @@ impl NetError {
 }
 
 #[cfg_attr(madsim, expect(dead_code, reason = "only the transport on sockets sends it"))]
-impl Unanswered {
+impl NoReplyCause {
     pub(crate) const fn to_byte(self) -> u8 {
         match self {
             Self::ReplyTooLarge => 1,
@@ -119,7 +119,7 @@ impl Unanswered {
     }
 }
 
-impl fmt::Display for Unanswered {
+impl fmt::Display for NoReplyCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::ReplyTooLarge => "the reply is larger than a frame may be",

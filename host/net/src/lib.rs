@@ -39,7 +39,7 @@ mod quic;
 
 pub use address::{Address, AddressError, HostName};
 pub use backoff::Backoff;
-pub use error::{Cause, NetError, Unanswered};
+pub use error::{Cause, NetError, NoReplyCause};
 pub use frame::{Frame, FrameDecoder, FrameError, FrameKind, encode_frames};
 pub use peer::{PeerAddr, PeerId, PeerParseError};
 #[cfg(not(madsim))]

@@ -14,7 +14,6 @@ use crate::{BoxFuture, Cause, NetError, PeerAddr, Purpose, Secret, Transport, er
 /// The identity and the address of a socket.
 #[derive(Clone, Debug)]
 pub struct IrohConfig {
-    /// The identity.
     pub secret: Secret,
     /// Address of the UDP socket.
     pub bind: SocketAddr,

@@ -8,6 +8,7 @@
 
 use std::{fmt, str::FromStr};
 
+use aspen_core::error_text::debug_is_text;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, Snafu};
@@ -23,12 +24,11 @@ pub struct PeerId([u8; 32]);
 pub struct PeerAddr {
     /// The identity of the peer.
     pub id: PeerId,
-    /// Its address.
     pub addr: Address,
 }
 
 /// A text that is no `PeerId` or `PeerAddr`.
-#[derive(Debug, Snafu, Clone, PartialEq, Eq)]
+#[derive(Snafu, Clone, PartialEq, Eq)]
 pub enum PeerParseError {
     /// The identity is not 64 hex digits.
     #[snafu(display("a peer id is 64 hex digits, this has {chars} characters or others than hex"))]
@@ -43,6 +43,8 @@ pub enum PeerParseError {
     #[snafu(display("behind the @: {source}"), context(false))]
     Addr { source: AddressError },
 }
+
+debug_is_text!(PeerParseError);
 
 impl PeerId {
     /// Takes the 32 bytes of a public key.

@@ -13,6 +13,7 @@
 
 use std::{fmt, str::FromStr};
 
+use aspen_core::error_text::debug_is_text;
 use data_encoding::{BASE32_NOPAD_NOCASE, DecodeError};
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, ResultExt, Snafu, ensure};
@@ -35,7 +36,7 @@ pub struct Ticket {
 }
 
 /// A text that is no ticket, or content that fits in none.
-#[derive(Debug, Snafu, Clone, PartialEq, Eq)]
+#[derive(Snafu, Clone, PartialEq, Eq)]
 pub enum TicketError {
     /// The text does not begin with `aspen1`.
     #[snafu(display("a ticket begins with {PREFIX}"))]
@@ -70,6 +71,8 @@ pub enum TicketError {
         count: usize,
     },
 }
+
+debug_is_text!(TicketError);
 
 #[derive(Serialize, Deserialize)]
 struct Content {

@@ -1,7 +1,8 @@
 //! The network as node and client see it: ask a peer, answer a peer.
 //!
 //! Implementations in this repository: [`IrohTransport`](crate::IrohTransport) on real sockets, the
-//! embedded node's inside one process, and the simulator's in the tests package. All promise the same.
+//! embedded node's inside one process, and the simulator's in the tests package. The node's
+//! `MemberTransport` wraps one of them and looks up the addresses of members. All promise the same.
 //! A request is delivered at most once, to the holder of the key. Replies come in any order. No caller
 //! waits longer than the deadline. [`NetError::is_ambiguous`](crate::NetError::is_ambiguous) is false
 //! only when certain.
@@ -76,7 +77,7 @@ pub trait Handler: Send + Sync + 'static {
     ///
     /// Each request runs as a task of its own. The task is dropped at its next await when the connection
     /// ends or the transport closes: work that must be finished belongs elsewhere. A panic is answered
-    /// to the peer as [`Unanswered::HandlerFailed`](crate::Unanswered).
+    /// to the peer as [`NoReplyCause::HandlerFailed`](crate::NoReplyCause).
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
 }
 

@@ -13,7 +13,7 @@ mod peers;
 use std::{sync::atomic::Ordering, time::Duration};
 
 use aspen_net::{
-    NetError, Purpose, Transport, Unanswered,
+    NetError, NoReplyCause, Purpose, Transport,
     limits::{BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX},
 };
 use bytes::Bytes;
@@ -92,7 +92,9 @@ async fn a_request_over_the_limit_is_never_sent() {
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
 async fn a_handler_that_fails_costs_its_own_reply_alone() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
-    for (body, expect) in [(PANIC, Unanswered::HandlerFailed), (HUGE, Unanswered::ReplyTooLarge)] {
+    for (body, expect) in
+        [(PANIC, NoReplyCause::HandlerFailed), (HUGE, NoReplyCause::ReplyTooLarge)]
+    {
         let error = ask(&client, server.local(), Purpose::Client, body).await.unwrap_err();
         assert!(matches!(error, NetError::Unanswered { cause, .. } if cause == expect), "{error}");
         assert!(error.is_ambiguous());

@@ -74,7 +74,6 @@ pub enum StoreError {
     LogDamaged {
         /// The log's file.
         path: PathBuf,
-        /// The reason.
         source: Box<dyn Error + Send + Sync>,
     },
     /// The log is of another version of the program.
@@ -95,7 +94,6 @@ pub enum StoreError {
         what: &'static str,
         /// The log's file.
         path: PathBuf,
-        /// The reason.
         source: Box<redb::Error>,
     },
     /// A file could not be read or written, or a worker could not be started.
@@ -105,7 +103,6 @@ pub enum StoreError {
         what: &'static str,
         /// The file or folder.
         path: PathBuf,
-        /// The reason.
         source: std::io::Error,
     },
     /// SQLite could not read or write: a full or failing disk.
@@ -115,7 +112,6 @@ pub enum StoreError {
         what: &'static str,
         /// The database.
         path: PathBuf,
-        /// The reason.
         source: rusqlite::Error,
     },
     /// The state is gone and cannot be rebuilt here: the log up to the state was already deleted and no

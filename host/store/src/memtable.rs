@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_layers_stay_few_and_those_of_readers_stay_as_they_are() {
+    fn storage_memtables_stay_few_and_those_of_readers_stay_as_they_are() {
         let (mut memtables, mut readers) = (Memtables::default(), vec![]);
         for batch in 0..1000 {
             memtables.push(memtable(batch * 3..batch * 3 + 3), 0);

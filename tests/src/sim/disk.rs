@@ -72,7 +72,7 @@ struct Cut {
 
 /// The disk as one start of a node sees it.
 #[derive(Debug)]
-pub struct Attached {
+pub struct Attachment {
     disk: SimDisk,
     failures: u64,
 }
@@ -84,9 +84,9 @@ impl SimDisk {
     }
 
     /// Gives the disk to a node that starts.
-    pub fn attach(&self) -> Attached {
+    pub fn attach(&self) -> Attachment {
         let failures = self.image().failures;
-        Attached { disk: self.clone(), failures }
+        Attachment { disk: self.clone(), failures }
     }
 
     /// Lets the power of `machine` fail after this many more operations, at the latest after
@@ -206,7 +206,7 @@ impl Image {
     }
 }
 
-impl Attached {
+impl Attachment {
     /// An operation that can be the node's last.
     fn mutate(&self, operation: impl FnOnce(&mut Image)) -> io::Result<()> {
         let lost = self.read(|image| {
@@ -239,7 +239,7 @@ fn no_power() -> io::Error {
     io::Error::other("the simulated power failed")
 }
 
-impl redb::StorageBackend for Attached {
+impl redb::StorageBackend for Attachment {
     fn len(&self) -> io::Result<u64> {
         self.read(|image| image.view.len() as u64)
     }
@@ -248,7 +248,7 @@ impl redb::StorageBackend for Attached {
         let offset = offset as usize;
         let range = offset..offset + out.len();
         let copy = |bytes: &[u8]| out.copy_from_slice(bytes);
-        let found = Attached::read(self, |image| image.view.get(range).map(copy))?;
+        let found = Attachment::read(self, |image| image.view.get(range).map(copy))?;
         found.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 

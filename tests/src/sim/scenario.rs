@@ -1,6 +1,5 @@
 //! Stories that are told in place of random faults.
 
-/// A story.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// The clock of one node leaks into the results of its functions for a while.

@@ -9,6 +9,7 @@ mod access;
 mod across;
 mod admission_control;
 mod changes;
+mod clients;
 mod consumers;
 mod divergence;
 mod history;

@@ -10,13 +10,17 @@ use tokio::task::JoinSet;
 
 const SHARDS: u16 = 8;
 
-/// Takes the first job, while others write a job. Returns the job taken, and the attempts.
-async fn take_first(client: &Client, meanwhile: &[&str]) -> (String, u32) {
+/// Deletes the jobs `dropped` and takes the first one left, while others write jobs. Returns the job taken, and the
+/// attempts.
+async fn take_first(client: &Client, dropped: &[&str], meanwhile: &[&str]) -> (String, u32) {
     let is_first = AtomicBool::new(true);
     let is_first = &is_first;
     let taken = client.transact(|t| async move {
         // With writes of its own the transaction reads more keys than it returns.
         t.set("done/1", "");
+        for key in dropped {
+            t.delete(key);
+        }
         let jobs = t.scan(KeyRange::prefix("job/"), 1).await?;
         if is_first.swap(false, Ordering::Relaxed) {
             for key in meanwhile {
@@ -41,8 +45,15 @@ async fn cluster_taking_the_first_of_a_queue_conflicts_only_with_what_comes_befo
             client.put(format!("job/{n:02}"), "").await.unwrap();
         }
         let behind = ["job/02", "job/20", "job/21", "job/99"];
-        assert_eq!(take_first(&client, &behind).await, ("job/01".into(), 1), "{shards} shards");
-        assert_eq!(take_first(&client, &["job/00"]).await, ("job/00".into(), 2), "{shards} shards");
+        let check = async |dropped: &[&str], meanwhile: &[&str], job: &str, attempts: u32| {
+            let taken = take_first(&client, dropped, meanwhile).await;
+            assert_eq!(taken, (job.to_string(), attempts), "{shards} shards");
+        };
+        check(&[], &behind, "job/01", 1).await;
+        check(&[], &["job/00"], "job/00", 2).await;
+        // After an own delete the range that was read ends at the next job.
+        check(&["job/02"], &["job/04", "job/98"], "job/03", 1).await;
+        check(&["job/04"], &["job/04a"], "job/04a", 2).await;
         store.close().await;
     }
 }

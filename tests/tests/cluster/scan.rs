@@ -68,7 +68,7 @@ fn keys(items: &[Item]) -> Vec<Vec<u8>> {
 
 /// A scan in any of its forms.
 #[derive(Clone, Debug)]
-struct Asked {
+struct ScanCase {
     start: String,
     end: Option<String>,
     reverse: bool,
@@ -77,12 +77,12 @@ struct Asked {
     page: usize,
 }
 
-fn asked() -> impl Strategy<Value = Asked> {
+fn case() -> impl Strategy<Value = ScanCase> {
     let bound = || prop_oneof!["[km{][0-9]{0,3}", Just(String::new())];
     let end = proptest::option::of("[kmz{][0-9]{0,3}");
     let limit = prop_oneof![Just(0usize), 1..40usize, Just(5000)];
     (bound(), end, any::<bool>(), limit, any::<bool>(), 1..60usize).prop_map(
-        |(start, end, reverse, limit, one_moment, page)| Asked {
+        |(start, end, reverse, limit, one_moment, page)| ScanCase {
             start,
             end,
             reverse,
@@ -93,21 +93,21 @@ fn asked() -> impl Strategy<Value = Asked> {
     )
 }
 
-async fn check(client: &Client, model: &Model, asked: &Asked) {
-    let Asked { reverse, limit, one_moment, .. } = *asked;
-    let end = asked.end.clone().map(Into::into);
-    let range = KeyRange { start: asked.start.clone().into(), end };
+async fn check(client: &Client, model: &Model, case: &ScanCase) {
+    let ScanCase { reverse, limit, one_moment, .. } = *case;
+    let end = case.end.clone().map(Into::into);
+    let range = KeyRange { start: case.start.clone().into(), end };
     let options = ScanOptions { reverse, limit, one_moment, ..ScanOptions::default() };
     let want = expected(model, &range, reverse, limit);
     let found = client.scan(range.clone(), options).await.unwrap();
-    assert_eq!(keys(&found), want, "{asked:?}");
+    assert_eq!(keys(&found), want, "{case:?}");
     assert!(found.iter().all(|item| model[item.key.as_bytes()] == item.record.value.as_bytes()));
     // In pages, by tokens that went through text.
     let (mut found, mut left) = (vec![], want.len());
-    let page = |left: usize| ScanOptions { limit: asked.page.min(left.max(1)), ..options };
+    let page = |left: usize| ScanOptions { limit: case.page.min(left.max(1)), ..options };
     let mut next = client.scan_page(range.clone(), page(left)).await.unwrap();
     loop {
-        assert!(next.items.len() <= asked.page);
+        assert!(next.items.len() <= case.page);
         left -= next.items.len().min(left);
         found.extend(keys(&next.items));
         let Some(token) = next.next.filter(|_| left > 0) else { break };
@@ -115,7 +115,7 @@ async fn check(client: &Client, model: &Model, asked: &Asked) {
         next = client.scan_on(&token, page(left)).await.unwrap();
     }
     found.truncate(want.len());
-    assert_eq!(found, want, "{asked:?}");
+    assert_eq!(found, want, "{case:?}");
 }
 
 #[test]
@@ -127,8 +127,8 @@ fn cluster_scan_is_in_order_over_any_number_of_shards() {
         let rng_seed = RngSeed::Fixed(u64::from(shards));
         let config = Config { cases: 40, rng_seed, failure_persistence: None, ..Config::default() };
         let mut runner = TestRunner::new(config);
-        let ran = runner.run(&asked(), |asked| {
-            runtime.block_on(check(&client, &model, &asked));
+        let ran = runner.run(&case(), |case| {
+            runtime.block_on(check(&client, &model, &case));
             Ok(())
         });
         ran.unwrap();

@@ -6,7 +6,7 @@
 use syn::visit::{self, Visit};
 use syn::{Block, Signature};
 
-use crate::sources::{Source, assert_none, sources};
+use crate::sources::{Source, assert_none, root, sources};
 use crate::syntax::parsed;
 
 /// Longest file, tests included.
@@ -14,6 +14,9 @@ const FILE_LINES_MAX: usize = 500;
 
 /// Longest function, tests included.
 const FUNCTION_LINES_MAX: usize = 70;
+
+/// The pages that a newcomer reads first, each with its greatest number of lines.
+const PAGE_LINES_MAX: [(&str, usize); 2] = [("README.md", 160), ("ARCHITECTURE.md", 320)];
 
 fn check_file(source: &Source) -> Option<String> {
     let (path, lines) = (&source.path, source.text.lines().count());
@@ -73,6 +76,14 @@ fn files_stay_readable_in_one_sitting() {
 #[test]
 fn functions_stay_readable_on_one_screen() {
     assert_none(sources().iter().flat_map(check_functions).collect());
+}
+
+#[test]
+fn the_first_pages_stay_short() {
+    for (page, limit) in PAGE_LINES_MAX {
+        let lines = std::fs::read_to_string(root().join(page)).unwrap().lines().count();
+        assert!(lines <= limit, "{page} has {lines} lines, limit is {limit}");
+    }
 }
 
 #[test]

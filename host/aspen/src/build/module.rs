@@ -32,7 +32,6 @@ pub enum ModuleError {
     ForeignImport {
         /// The module and the name of the import.
         import: String,
-        /// The remedy.
         remedy: &'static str,
     },
     /// The world exports an interface.

@@ -142,8 +142,8 @@ impl Toolchain {
     }
 
     /// Reads the compiler flags in the crate's `.cargo/config.toml`. Cargo joins those of the target with
-    /// others for the target, but drops those of `[build]` as soon as there are any. What the source of the
-    /// crate may ask for, `--cfg`, is added; the rest of `[build]` is for the machine.
+    /// others for the target, but drops those of `[build]` as soon as there are any. The `--cfg` flags are
+    /// added, because the source of the crate may need them. The rest of `[build]` is for the machine.
     fn own_flags(&self, dir: &Path) -> OwnFlags {
         let setting = |key: &str| {
             let mut cargo = self.cargo(dir);

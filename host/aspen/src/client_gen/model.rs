@@ -10,7 +10,6 @@ use aspen_core::ids::ComponentHash;
 use crate::client_gen::error::{BadNameSnafu, ClientGenError, SameNameSnafu};
 use crate::client_gen::names::{self, camel, snake};
 
-/// A module.
 pub(super) struct Module {
     /// The source, for the header of the module.
     pub(super) origin: String,
@@ -77,7 +76,6 @@ pub(super) enum Shape {
     Named(usize),
 }
 
-/// A function.
 pub(super) struct Function {
     pub(super) wit: String,
     pub(super) rust: String,

@@ -65,7 +65,7 @@ pub struct Access {
 pub enum AccessCommand {
     /// Make a role of permissions, or give a role other permissions.
     Role {
-        /// The role.
+        /// The name of the role: a new one, or one that exists.
         #[arg(value_parser = name)]
         role: Name,
         /// The permissions: all that the role has from now on.
@@ -74,13 +74,13 @@ pub enum AccessCommand {
     },
     /// Remove a role that no principal has.
     RemoveRole {
-        /// The role.
+        /// The name of the role to remove.
         #[arg(value_parser = name)]
         role: Name,
     },
     /// Make a principal, which is a client's key with roles; prints its ticket.
     Add {
-        /// The principal.
+        /// A name for the new principal, such as the name of its application.
         #[arg(value_parser = name)]
         principal: Name,
         /// A role; give the option once for each.
@@ -113,7 +113,7 @@ pub enum AccessCommand {
     },
     /// Give a principal other roles, another end or another budget; the rest stays.
     Change {
-        /// The principal.
+        /// The name of the principal to change.
         #[arg(value_parser = name)]
         principal: Name,
         /// A role; give the option once for each that the principal has from now on.
@@ -124,7 +124,7 @@ pub enum AccessCommand {
     },
     /// Remove a principal: when the command ends, no node serves its key.
     Remove {
-        /// The principal.
+        /// The name of the principal to remove.
         #[arg(value_parser = name)]
         principal: Name,
     },

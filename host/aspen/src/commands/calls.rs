@@ -25,7 +25,7 @@ const ARGUMENTS_HELP: &str = r#"Arguments and results:
 pub struct Call {
     /// The component's name, or sha256: and its hash or the beginning of the hash.
     pub name: String,
-    /// The function.
+    /// The name of a function that the component exports.
     pub function: String,
     /// Its arguments: see below.
     #[arg(allow_negative_numbers = true)]
@@ -56,7 +56,7 @@ Examples:
 pub struct Query {
     /// The component's name, or sha256: and its hash or the beginning of the hash.
     pub name: String,
-    /// The function.
+    /// The name of a function that the component exports.
     pub function: String,
     /// Its arguments: see below.
     #[arg(allow_negative_numbers = true)]

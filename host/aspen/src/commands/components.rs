@@ -43,7 +43,7 @@ pub struct Functions {
 /// `aspen history`
 #[derive(Debug, Args)]
 pub struct History {
-    /// The name.
+    /// The name under which the components were uploaded.
     pub name: String,
     /// Print as JSON.
     #[arg(long)]
@@ -69,7 +69,7 @@ pub struct Alias {
 /// `aspen rollback`
 #[derive(Debug, Args)]
 pub struct Rollback {
-    /// The name.
+    /// The name that shall point to an earlier component.
     pub name: String,
     /// To this component of its history: sha256: and the hash or its beginning.
     #[arg(long)]
@@ -82,7 +82,7 @@ pub struct Rollback {
 /// `aspen canary`
 #[derive(Debug, Args)]
 pub struct Canary {
-    /// The name.
+    /// The name whose calls are shared with a second component.
     pub name: String,
     /// The second component: a name, or sha256: and a hash or its beginning.
     #[arg(long, requires = "percent")]
@@ -105,7 +105,7 @@ pub struct Canary {
 /// `aspen remove`
 #[derive(Debug, Args)]
 pub struct Remove {
-    /// The name.
+    /// The name to remove, with its history.
     pub name: String,
     /// Print as JSON.
     #[arg(long)]

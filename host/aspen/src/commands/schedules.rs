@@ -20,7 +20,7 @@ pub struct Schedule {
     pub name: String,
     /// The component's name (looked up at each run), or sha256: and its hash or the beginning of the hash.
     pub component: String,
-    /// The function.
+    /// The name of a function that the component exports.
     pub function: String,
     /// Its arguments, as for `aspen call`.
     #[arg(allow_negative_numbers = true)]

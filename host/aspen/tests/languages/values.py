@@ -14,6 +14,12 @@ class WitWorld(wit_world.WitWorld):
     def show_s64(self, n: int) -> str:
         return str(n)
 
+    def show_first(self, numbers: list[int]) -> str:
+        return str(numbers[0])
+
+    def show_mended(self, n: int) -> str:
+        return str(n)
+
     def minus_five(self) -> int:
         return -5
 

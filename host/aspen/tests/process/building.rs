@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::server::{ASPEN, GUESTS, Server, path, run, told};
+use crate::server::{ASPEN, GUESTS, Server, is_here, path, run, told};
 
 /// Runs `aspen` in a folder: exit code, output, errors.
 fn aspen_in(dir: &Path, args: &[&str]) -> (i32, String, String) {
@@ -167,6 +167,27 @@ fn process_build_says_why_there_is_nothing_to_build() {
     check("empty", "empty is no function: name a folder with a Cargo.toml");
     check("core.wasm", "it has no world");
     check("text.rs", "it is no WebAssembly module");
+}
+
+/// The function's script names a component that exists already, so nothing is compiled.
+#[test]
+fn process_build_warns_of_names_that_differ_by_hyphens() {
+    if !is_here(Command::new("python3").arg("-V").output().is_ok(), "python3") {
+        return;
+    }
+    let text = r#"(component
+        (core module $m (func (export "run")))
+        (core instance $i (instantiate $m))
+        (func (export "foo-bar") (canon lift (core func $i "run")))
+        (func (export "foobar") (canon lift (core func $i "run"))))"#;
+    let folder = tempfile::tempdir().unwrap();
+    let sdk = folder.path().join("twins/aspen_guest");
+    std::fs::create_dir_all(&sdk).unwrap();
+    std::fs::write(sdk.join("build.py"), "print('twins.wasm')").unwrap();
+    std::fs::write(folder.path().join("twins.wasm"), wat::parse_str(text).unwrap()).unwrap();
+    let (code, _, errors) = aspen_in(folder.path(), &["build", "twins"]);
+    let want = "aspen: warning: functions foo-bar and foobar differ by hyphens alone";
+    assert!(code == 0 && errors.contains(want), "{code} {errors}");
 }
 
 /// The SDK has a panic in a function with a type of the caller's: its place is in the crate that calls.

@@ -21,6 +21,7 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     let (code, text, errors) = run(first, &["status"]);
     assert_eq!((code, &errors[..]), (0, ""), "{text}");
     assert!(text.starts_with("all is well: nodes 3, shards 2\n"), "{text}");
+    each_log_has_its_bound(first, &text);
 
     third.kill();
     let (code, text, errors) = run(first, &["status"]);
@@ -57,6 +58,18 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     assert!(code != 0 && errors.contains("majority"), "{errors}");
 }
 
+/// Looks at the three nodes' use of their disks: in the `text` of a status, and as JSON.
+fn each_log_has_its_bound(dir: &Path, text: &str) {
+    let (_, table) = text.split_once("\ndisk ").expect(text);
+    let rows: Vec<Vec<&str>> = table.lines().map(|row| row.split_whitespace().collect()).collect();
+    assert_eq!(rows[0][..4], ["log", "of", "at", "most"], "{text}");
+    assert!(rows.len() == 4 && rows[1..].iter().all(|row| row[4] == "MB"), "{text}");
+    let (_, json, errors) = run(dir, &["status", "--json", "--disk"]);
+    let nodes: Vec<Json> = serde_json::from_str(&json).expect(&errors);
+    let is_within = |node: &Json| node["log"].as_u64().unwrap() < node["log_max"].as_u64().unwrap();
+    assert!(nodes.len() == 3 && nodes.iter().all(is_within), "{json}");
+}
+
 #[test]
 fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
     let folder = tempfile::tempdir().unwrap();
@@ -73,6 +86,15 @@ fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
     let by_variable = logs(aspen(&dir).env("RUST_LOG", "iroh=debug"));
     for log in [by_flag, by_variable] {
         assert!(log.contains("DEBUG") && !log.contains('\x1b'), "no colours in a pipe: {log}");
+    }
+    // util-linux: a terminal around a program. An empty variable counts as none.
+    let put = format!("{ASPEN} --connect {} --log iroh=debug put k v", path(&dir));
+    for (no_color, has_colours) in [("", true), ("1", false)] {
+        let mut script = Command::new("script");
+        script.args(["-qec", &put, "/dev/null"]).env("NO_COLOR", no_color);
+        let (_, log, _) = told(script.output().unwrap());
+        assert!(log.contains("DEBUG"), "{log}");
+        assert_eq!(log.contains('\x1b'), has_colours, "NO_COLOR={no_color}: {log}");
     }
     let (code, _, errors) =
         told(aspen(&dir).args(["--log", "aspen=loud", "get", "k"]).output().unwrap());

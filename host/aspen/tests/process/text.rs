@@ -94,6 +94,21 @@ fn process_exit_code_tells_the_kind_of_failure() {
     check(&["unschedule", "x"], 4, "schedule x: not found; there are none");
     check(&["replay", "0", "1", "--data", "nowhere"], 4, "nowhere is no folder of a node");
     check(&["node", "--data", "new", "--join", "nowhere"], 4, "cannot read the ticket nowhere");
+    panic_is_told_again(node);
+}
+
+/// The text and the place of echo's panic are in the logs, and in the replay of the entry that the logs name.
+fn panic_is_told_again(node: Node) {
+    let logs = node.ok(&["logs", "echo"]);
+    let told = logs.lines().find_map(|line| line.split_once(" echo panic faulted: "));
+    let (entry, cause) = told.expect(&logs);
+    assert!(cause.starts_with("panicked at ") && cause.contains("lib.rs:"), "{logs}");
+    assert!(cause.ends_with(": as asked"), "{logs}");
+    let (shard, index) = entry.rsplit(' ').next().unwrap().split_once('/').unwrap();
+    let dir = node.dir.clone();
+    let _folder = node.kill();
+    let (code, replayed, errors) = run(&dir, &["replay", shard, index, "--data", path(&dir)]);
+    assert!(code == 0 && replayed.ends_with(&format!("fault   {cause}")), "{replayed}{errors}");
 }
 
 #[test]

@@ -60,6 +60,12 @@ impl Node {
         Node { _server: Server::start(&["node", "--data", path(&self.dir)]), ..self }
     }
 
+    /// Kills the node. Its files stay as long as the returned folder.
+    pub fn kill(self) -> tempfile::TempDir {
+        self._server.kill();
+        self._folder
+    }
+
     /// Exit code, output, errors.
     pub fn run(&self, args: &[&str]) -> (i32, String, String) {
         run(&self.dir, args)

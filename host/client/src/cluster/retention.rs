@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::error::*;
 
 impl Client {
-    /// Changes the bounds of the change log of every shard, one after the other. What is beyond narrower bounds is
-    /// forgotten at once. The same request again does what an error left.
+    /// Changes the bounds of the change log of every shard, one after the other. Changes beyond narrower bounds are
+    /// forgotten at once. After an error, the same request changes the remaining shards.
     pub async fn retain(&self, retention: Retention) -> Result<(), WriteError> {
         let command = Command::Retain(retention);
         self.on_each_shard(|shard| self.must_propose(shard, &command)).await.map(|_| ())

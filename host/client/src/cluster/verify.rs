@@ -29,7 +29,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct ShardVerification {
     pub shard: ShardId,
-    /// The entry.
+    /// The entry at which the states were hashed.
     pub index: LogIndex,
     /// One per replica, by node.
     pub replicas: Vec<ReplicaVerification>,
@@ -47,7 +47,7 @@ pub struct ReplicaVerification {
 }
 
 /// Why a replica has no hash.
-#[derive(Debug, Snafu)]
+#[derive(Snafu)]
 pub enum VerificationError {
     /// The node does not answer.
     #[snafu(display("it does not answer: {last}"))]
@@ -64,7 +64,7 @@ pub enum VerificationError {
     /// The replica did not read one key in the client's time limit: others are verified on its node.
     #[snafu(display("it made no progress in {waited:?}"))]
     Stalled {
-        /// The limit.
+        /// The longest time that the client waits.
         waited: Duration,
     },
     /// The replica restarted, got beyond the entry by a snapshot, or began two other verifications since.
@@ -77,6 +77,8 @@ pub enum VerificationError {
         reason: String,
     },
 }
+
+debug_is_text!(VerificationError);
 
 /// The progress of all replicas of a shard together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,12 @@
 
 use std::convert::Infallible;
 
+use aspen_core::error_text::debug_is_text;
 use aspen_core::val::Val;
 use snafu::Snafu;
 
 /// A value is not of the type that was expected.
-#[derive(Clone, Debug, PartialEq, Eq, Snafu)]
+#[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(display("{place}expected {expected}, found {found}"))]
 pub struct Mismatch {
     /// The place in the value, as `receipt.from-balance: `; empty for the value itself.
@@ -19,6 +20,8 @@ pub struct Mismatch {
     expected: Box<str>,
     found: Box<str>,
 }
+
+debug_is_text!(Mismatch);
 
 impl Mismatch {
     /// Makes a mismatch of the value itself.

@@ -71,7 +71,7 @@ impl<E: Debug + 'static> Debug for TypedCallError<E> {
 debug_is_text!(CheckError);
 
 /// The difference between an uploaded function and the one that a client was made for.
-#[derive(Clone, Debug, PartialEq, Eq, Snafu)]
+#[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum Change {
     /// The function does not exist. Nothing was written.
@@ -95,6 +95,8 @@ pub enum Change {
         applied: Option<Revision>,
     },
 }
+
+debug_is_text!(Change);
 
 fn show(applied: Option<Revision>) -> String {
     applied.map_or(String::new(), |revision| format!("it was applied ({revision}), but "))

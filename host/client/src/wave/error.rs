@@ -1,10 +1,11 @@
 //! [`WaveError`]: why a text is no value of its type.
 
+use aspen_core::error_text::debug_is_text;
 use aspen_core::key::EscapeError;
 use snafu::Snafu;
 
 /// The reasons for which texts are no arguments of a function.
-#[derive(Clone, Debug, PartialEq, Eq, Snafu)]
+#[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum WaveError {
     /// The function takes more or fewer arguments.
@@ -47,3 +48,5 @@ pub enum WaveError {
     #[snafu(display("{source}"), context(false))]
     Escape { source: EscapeError },
 }
+
+debug_is_text!(WaveError);

@@ -9,7 +9,7 @@ use napi_derive::napi;
 use serde_json::json;
 use tokio_real::{self as tokio, sync::watch};
 
-/// Ends operations before they are done. What they have sent may still be applied.
+/// Ends operations before they are done. Requests that they have sent may still be applied.
 #[napi]
 #[derive(Default)]
 pub struct Abort(watch::Sender<bool>);

@@ -15,7 +15,7 @@ use pyo3::types::{PyBytes, PyString, PyTuple};
 
 use crate::failure::Failure;
 use crate::records::{bytes_of, dry_run, make, record};
-use crate::run::{Answer, EventLoop, Owned, answer, run};
+use crate::run::{Answer, EventLoop, ProcessLocal, answer, run};
 use crate::streams::{Scan, Watch, watch_options};
 use crate::transaction::{Attempts, Chain};
 use crate::values::{arguments, maybe};
@@ -23,7 +23,7 @@ use crate::values::{arguments, maybe};
 /// A client of a cluster, or of a store in this process.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct Client {
-    connection: Owned<Arc<Connection>>,
+    connection: ProcessLocal<Arc<Connection>>,
     /// The functions of components that were called, by name.
     manifests: Arc<Mutex<HashMap<String, Arc<Manifest>>>>,
 }
@@ -72,7 +72,7 @@ pub fn open(
 }
 
 fn client(connection: Connection) -> Answer {
-    let connection = Owned::new(Arc::new(connection));
+    let connection = ProcessLocal::new(Arc::new(connection));
     answer(move |py| Ok(Py::new(py, Client { connection, manifests: Arc::default() })?.into_any()))
 }
 

@@ -32,15 +32,15 @@ const SIGNALS_EVERY: Duration = Duration::from_millis(50);
 const END_WAIT: Duration = Duration::from_millis(500);
 
 /// An object that lives in the process that made it: a forked process has none of its threads and connections.
-pub struct Owned<T> {
+pub struct ProcessLocal<T> {
     /// Always there, until it is dropped.
     object: Option<T>,
     process: u32,
 }
 
-impl<T> Owned<T> {
-    pub fn new(object: T) -> Owned<T> {
-        Owned { object: Some(object), process: std::process::id() }
+impl<T> ProcessLocal<T> {
+    pub fn new(object: T) -> ProcessLocal<T> {
+        ProcessLocal { object: Some(object), process: std::process::id() }
     }
 
     /// Returns the object; `None` in another process.
@@ -56,7 +56,7 @@ impl<T> Owned<T> {
     }
 }
 
-impl<T> Drop for Owned<T> {
+impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if self.process != std::process::id() {
             // Its threads are not here to end it.
@@ -163,11 +163,11 @@ fn finish(py: Python<'_>, done: Result<Answer, Failure>) -> PyResult<Py<PyAny>> 
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct EventLoop {
     event_loop: Py<PyAny>,
-    done: Mutex<Vec<Done>>,
+    done: Mutex<Vec<Completion>>,
 }
 
 /// A future of asyncio and its result.
-type Done = (Py<PyAny>, Result<Answer, Failure>);
+type Completion = (Py<PyAny>, Result<Answer, Failure>);
 
 #[pymethods]
 impl EventLoop {

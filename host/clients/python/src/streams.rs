@@ -9,15 +9,15 @@ use tokio_real::sync::Mutex;
 
 use crate::failure::Failure;
 use crate::records::{change_set, items};
-use crate::run::{EventLoop, Owned, answer, run};
+use crate::run::{EventLoop, ProcessLocal, answer, run};
 
 /// A scan under way.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Scan(Owned<Arc<Mutex<aspen_client::Scan>>>);
+pub struct Scan(ProcessLocal<Arc<Mutex<aspen_client::Scan>>>);
 
 impl Scan {
     pub fn new(scan: aspen_client::Scan) -> Scan {
-        Scan(Owned::new(Arc::new(Mutex::new(scan))))
+        Scan(ProcessLocal::new(Arc::new(Mutex::new(scan))))
     }
 }
 
@@ -39,7 +39,7 @@ impl Scan {
 
 /// A watch under way.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Watch(Owned<Arc<Mutex<WatchState>>>);
+pub struct Watch(ProcessLocal<Arc<Mutex<WatchState>>>);
 
 /// A watch, and the last change set that it told: the wait for that one may have been cancelled.
 struct WatchState {
@@ -49,7 +49,7 @@ struct WatchState {
 
 impl Watch {
     pub fn new(watch: aspen_client::Watch) -> Watch {
-        Watch(Owned::new(Arc::new(Mutex::new(WatchState { watch, last: None }))))
+        Watch(ProcessLocal::new(Arc::new(Mutex::new(WatchState { watch, last: None }))))
     }
 }
 

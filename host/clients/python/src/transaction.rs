@@ -10,17 +10,17 @@ use tokio_real::sync::Mutex;
 use crate::client::{expiry_of, to_bytes};
 use crate::failure::Failure;
 use crate::records::bytes_of;
-use crate::run::{EventLoop, Owned, answer, run};
+use crate::run::{EventLoop, ProcessLocal, answer, run};
 
 type Loop<'a, 'py> = Option<&'a Bound<'py, EventLoop>>;
 
 /// The attempts at a transaction.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Attempts(Owned<Arc<Mutex<aspen_client::Attempts>>>);
+pub struct Attempts(ProcessLocal<Arc<Mutex<aspen_client::Attempts>>>);
 
 impl Attempts {
     pub fn new(attempts: aspen_client::Attempts) -> Attempts {
-        Attempts(Owned::new(Arc::new(Mutex::new(attempts))))
+        Attempts(ProcessLocal::new(Arc::new(Mutex::new(attempts))))
     }
 }
 
@@ -31,7 +31,9 @@ impl Attempts {
         let attempts = self.0.get(py)?.clone();
         run(py, event_loop, async move {
             let transaction = attempts.lock().await.begin().await?;
-            Ok(answer(move |py| Ok(Py::new(py, Transaction(Owned::new(transaction)))?.into_any())))
+            Ok(answer(move |py| {
+                Ok(Py::new(py, Transaction(ProcessLocal::new(transaction)))?.into_any())
+            }))
         })
     }
 
@@ -61,7 +63,7 @@ impl Attempts {
 
 /// One attempt.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Transaction(Owned<aspen_client::Transaction>);
+pub struct Transaction(ProcessLocal<aspen_client::Transaction>);
 
 #[pymethods]
 impl Transaction {
@@ -118,11 +120,11 @@ impl Transaction {
 
 /// A transaction in one chain.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Chain(Owned<Arc<aspen_bindings::Chain>>);
+pub struct Chain(ProcessLocal<Arc<aspen_bindings::Chain>>);
 
 impl Chain {
     pub fn new(client: &aspen_client::Client) -> Chain {
-        Chain(Owned::new(Arc::new(aspen_bindings::Chain::new(client))))
+        Chain(ProcessLocal::new(Arc::new(aspen_bindings::Chain::new(client))))
     }
 }
 

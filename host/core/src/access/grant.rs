@@ -96,7 +96,7 @@ impl Grant {
     }
 
     /// Fails unless the client may know the functions of a component: those who may call one of them, upload the component,
-    /// or see the figures of functions. Whoever knows a hash has seen the component somewhere.
+    /// or see the figures of functions. A client that knows a hash has seen the component somewhere.
     pub fn describe(&self, component: &ComponentRef) -> Result<(), Permission> {
         let name = component.name().map(|name| Pattern::of_name(name.as_str()));
         let knows = |held: &Permission| match held {

@@ -11,6 +11,7 @@ use snafu::{OptionExt, Snafu, ensure};
 
 use crate::access::grant::Grant;
 use crate::access::permission::{Permission, check_names};
+use crate::error_text::debug_is_text;
 use crate::ids::{Caller, Name, NameError, Timestamp};
 use crate::key::Pattern;
 use crate::limits::{
@@ -81,7 +82,7 @@ pub enum AccessChange {
 }
 
 /// The reasons for which a change of the access list is refused.
-#[derive(Clone, Debug, Snafu, PartialEq, Eq)]
+#[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum AccessError {
     #[snafu(display("role {role}: make it first with `aspen access role {role} PERMISSION...`"))]
     NoRole { role: Name },
@@ -109,6 +110,8 @@ pub enum AccessError {
     #[snafu(display("{what} are {count}, limit is {limit}"))]
     TooMany { what: &'static str, count: usize, limit: usize },
 }
+
+debug_is_text!(AccessError);
 
 impl AccessList {
     /// Returns the first list of a cluster: the keys that were let in before have the role `admin`.

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use snafu::{ResultExt, Snafu, ensure};
 
+use crate::error_text::debug_is_text;
 use crate::ids::{Name, NameError};
 use crate::key::{Pattern, PatternError};
 
@@ -36,7 +37,7 @@ pub enum Permission {
 }
 
 /// The reasons for which a text is no [`Permission`].
-#[derive(Clone, Debug, Snafu, PartialEq, Eq)]
+#[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum PermissionError {
     #[snafu(display(
         "{text} is no permission: those are admin, observe, join, backup, read:KEYS, write:KEYS, \
@@ -51,6 +52,8 @@ pub enum PermissionError {
     #[snafu(display("{source}"), context(false))]
     BadName { source: NameError },
 }
+
+debug_is_text!(PermissionError);
 
 /// Fails if no name can have the pattern. Functions may have capital letters.
 pub fn check_names(names: &Pattern) -> Result<(), NameError> {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::apply::context::Context;
 use crate::function::Functions;
 use crate::ids::{ComponentHash, Name};
-use crate::limits::{ALIAS_HISTORY_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX, NAMES_MAX};
+use crate::limits::{ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX};
 use crate::protocol::{Outcome, Upload};
 use crate::refusal::Refusal;
 use crate::state::State;
@@ -122,7 +122,7 @@ pub fn exists<S: State>(state: &S, component: &ComponentHash) -> Result<bool, Ho
 
 /// True if the alias exists, or one more alias fits.
 fn has_room<S: State>(state: &S, name: &Name) -> Result<bool, HostError> {
-    Ok(state.alias(name)?.is_some() || state.aliases()?.len() < NAMES_MAX)
+    Ok(state.alias(name)?.is_some() || state.aliases()?.len() < ALIASES_MAX)
 }
 
 /// Points an alias to a component and ends its canary.

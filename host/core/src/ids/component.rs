@@ -10,6 +10,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use snafu::{Snafu, ensure};
 
+use crate::error_text::debug_is_text;
 use crate::ids::caller::CallerPrincipal;
 use crate::ids::hex::hex;
 use crate::ids::name::{Name, NameError};
@@ -37,9 +38,11 @@ impl ComponentHash {
 }
 
 /// The error for a text that is not 64 hexadecimal digits.
-#[derive(Debug, Snafu, PartialEq, Eq)]
+#[derive(Snafu, PartialEq, Eq)]
 #[snafu(display("a component's hash has 64 hexadecimal digits"))]
 pub struct HashError;
+
+debug_is_text!(HashError);
 
 impl std::str::FromStr for ComponentHash {
     type Err = HashError;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, Snafu};
 
 use super::number::ShardId;
+use crate::error_text::debug_is_text;
 
 /// A lease: its shard, and its number there, 1-based; 0 means none.
 #[derive(
@@ -27,9 +28,11 @@ pub struct LeaseId(u64);
 const NUMBER_BITS: u32 = 48;
 
 /// The error for a text that names no lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Snafu)]
+#[derive(Clone, Copy, PartialEq, Eq, Snafu)]
 #[snafu(display("expected a lease such as 7:2, as `aspen lease grant` prints it"))]
 pub struct LeaseIdError;
+
+debug_is_text!(LeaseIdError);
 
 impl LeaseId {
     /// No lease: the key stays until it is removed.

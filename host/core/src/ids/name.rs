@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use snafu::{Snafu, ensure};
 
+use crate::error_text::debug_is_text;
 use crate::limits::NAME_BYTES_MAX;
 
 /// A name of a component, a function or a schedule: 1 to 64 of `a-z 0-9 - _ . /`, beginning with a
@@ -16,7 +17,7 @@ use crate::limits::NAME_BYTES_MAX;
 pub struct Name(String);
 
 /// The reasons for which a text is no [`Name`].
-#[derive(Clone, Debug, Snafu, PartialEq, Eq)]
+#[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum NameError {
     /// Empty, or too long.
     #[snafu(display("name is {bytes} bytes, allowed are 1 to {NAME_BYTES_MAX}"))]
@@ -30,6 +31,8 @@ pub enum NameError {
         name: String,
     },
 }
+
+debug_is_text!(NameError);
 
 impl Name {
     /// Checks the text and wraps it.

@@ -7,14 +7,18 @@
 
 use snafu::{OptionExt, Snafu};
 
+use crate::error_text::debug_is_text;
+
 /// The error for a backslash that begins no escape.
-#[derive(Clone, Debug, Snafu, PartialEq, Eq)]
+#[derive(Clone, Snafu, PartialEq, Eq)]
 #[snafu(display(
     r#"\{found} is no escape: those are \n \r \t \" \' \xNN \u{{N}}, and \\ for a backslash"#
 ))]
 pub struct EscapeError {
     found: String,
 }
+
+debug_is_text!(EscapeError);
 
 /// Returns bytes as text: letters of any language as they are; control characters, double quotes, backslashes
 /// and bytes that are no UTF-8 as escapes.

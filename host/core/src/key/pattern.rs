@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use snafu::{ResultExt, Snafu, ensure};
 
+use crate::error_text::debug_is_text;
 use crate::key::{EscapeError, Key, KeyRange, escape, unescape};
 use crate::limits::KEY_BYTES_MAX;
 
@@ -22,7 +23,7 @@ pub struct Pattern {
 }
 
 /// The reasons for which a text is no [`Pattern`].
-#[derive(Clone, Debug, Snafu, PartialEq, Eq)]
+#[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum PatternError {
     /// Nothing has an empty key or name.
     #[snafu(display("a pattern is empty: * stands for all"))]
@@ -36,6 +37,8 @@ pub enum PatternError {
     #[snafu(display("a pattern is {bytes} bytes, limit is {KEY_BYTES_MAX}"))]
     Long { bytes: usize },
 }
+
+debug_is_text!(PatternError);
 
 impl Pattern {
     /// Returns the pattern of all keys and names.

@@ -22,7 +22,7 @@ use crate::ids::{NodeId, ShardId};
 /// The key of the placement map in the system group.
 pub const PLACEMENT_KEY: &str = "placement";
 
-/// The placement map.
+/// The nodes and the replicas of each shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// Replicas that each shard shall have, as far as there are nodes.

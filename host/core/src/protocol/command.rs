@@ -186,7 +186,7 @@ impl fmt::Display for Command {
 /// An upload: the component and its alias.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
-    /// The alias.
+    /// The name of the alias.
     pub name: Name,
     pub bytes: Bytes,
 }

@@ -84,7 +84,7 @@ pub enum Request {
     Describe { component: ComponentRef },
     /// List the components that an alias points to and pointed to. Leader only.
     History {
-        /// The alias.
+        /// The name of the alias.
         name: Name,
     },
     /// List the notes of calls that logged something, or faulted. Leader of `shard` only.

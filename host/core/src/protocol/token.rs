@@ -12,9 +12,10 @@ use serde::de::DeserializeOwned;
 use snafu::{OptionExt, Snafu, ensure};
 
 use crate::codec::{decode, encode};
+use crate::error_text::debug_is_text;
 
 /// The reasons for which a token cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq, Snafu)]
+#[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum TokenError {
     /// The text is no token of this kind, or was changed on the way.
@@ -24,6 +25,8 @@ pub enum TokenError {
     #[snafu(display("the token is of cluster {of:032x}"))]
     OtherCluster { of: u128 },
 }
+
+debug_is_text!(TokenError);
 
 /// Prints a token.
 pub(super) fn print<T: Serialize>(

@@ -61,6 +61,17 @@ mod tests {
     use super::*;
     use crate::protocol::ScanToken;
 
+    /// Consumers store this text as their cursor, so every later build must read it.
+    #[test]
+    fn text_of_a_token_is_pinned() {
+        let range = KeyRange { start: "a".into(), end: Some("b".into()) };
+        let told = vec![(ShardId::new(0), Revision::new(9)), (ShardId::new(2), Revision::new(300))];
+        let token = WatchToken::new(7, range, told);
+        let text = "watch1-4edad9b2c1e038010107016101016202000902ac02";
+        assert_eq!(token.to_string(), text);
+        assert_eq!(text.parse::<WatchToken>(), Ok(token));
+    }
+
     #[test]
     fn longest_token_survives_its_text_and_other_kinds_are_refused() {
         let key = vec![0xff; KEY_BYTES_MAX + 1];

@@ -23,6 +23,7 @@
 use bytes::Bytes;
 use snafu::Snafu;
 
+use crate::error_text::debug_is_text;
 use crate::ids::Revision;
 use crate::key::{Key, KeyError, KeyRange, Value, ValueError};
 use crate::refusal::Refusal;
@@ -40,7 +41,7 @@ pub struct TransactionBuilder {
 }
 
 /// The reasons for which a transaction cannot be built.
-#[derive(Clone, Debug, PartialEq, Eq, Snafu)]
+#[derive(Clone, PartialEq, Eq, Snafu)]
 pub enum BuildError {
     /// A key is empty or too long.
     #[snafu(display("{source}"), context(false))]
@@ -52,6 +53,8 @@ pub enum BuildError {
     #[snafu(display("{refusal}"))]
     Transaction { refusal: Refusal },
 }
+
+debug_is_text!(BuildError);
 
 impl TransactionBuilder {
     pub fn new() -> Self {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::error_text::debug_is_text;
 use crate::ids::{Revision, Version};
 use crate::key::Key;
 use crate::limits::{CONFLICTS_MAX, RESULTS_BYTES_MAX};
@@ -11,7 +12,7 @@ use crate::transaction::read_set::Expectation;
 use crate::view::Record;
 
 /// A key that was not as the transaction expected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictError {
     pub key: Key,
     pub expected: Expectation,
@@ -21,6 +22,8 @@ pub struct ConflictError {
     /// [`crate::limits::RESULTS_BYTES_MAX`] bytes at most.
     pub record: Option<Record>,
 }
+
+debug_is_text!(ConflictError);
 
 /// The numbers of a key without its value. Both are 0 if the key is absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

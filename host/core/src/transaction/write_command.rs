@@ -72,12 +72,7 @@ pub enum WriteCommand {
         keys: Vec<Key>,
     },
     /// Writes one key if it is as expected.
-    CompareAndSwap {
-        /// The key.
-        key: Key,
-        expected: Expectation,
-        value: Value,
-    },
+    CompareAndSwap { key: Key, expected: Expectation, value: Value },
     /// Removes one key if it is as expected.
     CompareAndDelete { key: Key, expected: Expectation },
     /// Does all operations in order.

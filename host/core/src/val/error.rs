@@ -2,13 +2,14 @@
 
 use snafu::Snafu;
 
+use crate::error_text::debug_is_text;
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
 
 /// The first byte of encoded values.
 pub(super) const FORM: u8 = 1;
 
 /// The errors of decoding and encoding values.
-#[derive(Debug, Snafu, PartialEq, Eq)]
+#[derive(Snafu, PartialEq, Eq)]
 #[snafu(visibility(pub(super)))]
 pub enum ValError {
     /// The bytes end inside a value.
@@ -36,3 +37,5 @@ pub enum ValError {
     #[snafu(display("values are {bytes} bytes, limit is {VALS_BYTES_MAX}"))]
     Large { bytes: usize },
 }
+
+debug_is_text!(ValError);

@@ -1,6 +1,6 @@
 //! [`Components`]: the components and aliases of a shard at one revision, to read.
 //!
-//! Five of the seven views hold or find them; the two that wrap another view give those of that view.
+//! A view that holds or finds the data implements this trait. A view that wraps another gives those of the other.
 
 use std::sync::Arc;
 

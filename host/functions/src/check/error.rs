@@ -54,7 +54,6 @@ pub enum ComponentError {
         source: BinaryReaderError,
         /// The function at that offset, if the component has names.
         function: Option<String>,
-        /// The remedy.
         remedy: &'static str,
     },
     /// A component inside the component that has code of its own.
@@ -77,7 +76,6 @@ pub enum ComponentError {
     ForeignImport {
         /// The import.
         name: String,
-        /// The remedy.
         remedy: String,
     },
     /// An import of the right name and the wrong type.
@@ -93,12 +91,7 @@ pub enum ComponentError {
     NoFunction,
     /// A function that cannot be called.
     #[snafu(display("function {function:?} cannot be called: {why}"))]
-    Unsupported {
-        /// The function.
-        function: String,
-        /// The reason.
-        why: &'static str,
-    },
+    Unsupported { function: String, why: &'static str },
 }
 
 /// Returns `TooMuch` if `found` is above `limit`.

@@ -11,14 +11,14 @@ use wasmparser::component_types::{
 };
 use wasmparser::types::TypesRef;
 
-use super::unsupported::{self, TYPE_PARTS_MAX, Unsupported};
+use super::unsupported::{self, TYPE_PARTS_MAX, UnsupportedReason};
 
 /// Returns the signature of a function.
 pub(super) fn signature(
     types: TypesRef<'_>,
     name: &str,
     function: ComponentFuncTypeId,
-) -> Result<FunctionSignature, Unsupported> {
+) -> Result<FunctionSignature, UnsupportedReason> {
     let mut reader = Reader { types, parts: 0 };
     let function = &types[function];
     if function.async_ {
@@ -105,7 +105,7 @@ impl Reader<'_> {
     }
 }
 
-type Read<T> = Result<T, Unsupported>;
+type Read<T> = Result<T, UnsupportedReason>;
 
 fn primitive(ty: PrimitiveValType) -> Read<Type> {
     Ok(match ty {

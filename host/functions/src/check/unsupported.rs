@@ -3,19 +3,20 @@
 //! The upload check gives them, and so does everything that reads the same types from WIT.
 
 /// The reason why a function's type is not supported.
-pub type Unsupported = &'static str;
+pub type UnsupportedReason = &'static str;
 
 /// Parts of all types of one function: far above those of real functions. A type of few bytes can name
 /// itself twice at every level, so that its parts double with each.
 pub const TYPE_PARTS_MAX: usize = 1000;
 
-pub const ASYNCHRONOUS: Unsupported =
+pub const ASYNCHRONOUS: UnsupportedReason =
     "it is asynchronous: leave out `async`, for a call waits for nothing";
-pub const RESOURCE: Unsupported = "it uses a resource: use a record";
-pub const FUTURE: Unsupported = "it uses a future or a stream: use a list";
-pub const MAP: Unsupported = "it uses a map: use list<tuple<K, V>>";
-pub const FIXED_LIST: Unsupported = "it uses a list of fixed length: use a tuple, or list<T>";
-pub const ERROR_CONTEXT: Unsupported = "it uses an error context: use a string";
-pub const PARTS: Unsupported = "its types have more than 1000 parts: pass fewer fields, or bytes";
-pub const DEPTH: Unsupported = "its types are nested too deep";
-pub const OTHER: Unsupported = "it uses a type that Aspen has no values for";
+pub const RESOURCE: UnsupportedReason = "it uses a resource: use a record";
+pub const FUTURE: UnsupportedReason = "it uses a future or a stream: use a list";
+pub const MAP: UnsupportedReason = "it uses a map: use list<tuple<K, V>>";
+pub const FIXED_LIST: UnsupportedReason = "it uses a list of fixed length: use a tuple, or list<T>";
+pub const ERROR_CONTEXT: UnsupportedReason = "it uses an error context: use a string";
+pub const PARTS: UnsupportedReason =
+    "its types have more than 1000 parts: pass fewer fields, or bytes";
+pub const DEPTH: UnsupportedReason = "its types are nested too deep";
+pub const OTHER: UnsupportedReason = "it uses a type that Aspen has no values for";

@@ -32,7 +32,7 @@ pub(crate) type CompileResult = Option<Arc<ReadyComponent>>;
 
 /// All components of this process.
 pub(crate) struct Cache {
-    shared: Arc<Shared>,
+    shared: Arc<CacheState>,
     worker: Option<Worker>,
 }
 
@@ -41,7 +41,7 @@ struct Worker {
     thread: JoinHandle<()>,
 }
 
-struct Shared {
+struct CacheState {
     compilers: Compilers,
     slots: Mutex<Slots>,
     changed: Condvar,
@@ -63,7 +63,7 @@ impl Cache {
     /// An empty cache, and the thread that compiles ahead.
     pub(crate) fn new(compilers: Compilers) -> Result<Self, std::io::Error> {
         let slots = Mutex::new(Slots::default());
-        let shared = Arc::new(Shared { compilers, slots, changed: Condvar::new() });
+        let shared = Arc::new(CacheState { compilers, slots, changed: Condvar::new() });
         let worker = if cfg!(madsim) { None } else { Some(Worker::start(&shared)?) };
         Ok(Self { shared, worker })
     }
@@ -113,7 +113,7 @@ impl Drop for Cache {
 }
 
 impl Worker {
-    fn start(shared: &Arc<Shared>) -> Result<Worker, std::io::Error> {
+    fn start(shared: &Arc<CacheState>) -> Result<Worker, std::io::Error> {
         let (jobs, queue) = sync_channel(WAITING_MAX);
         let shared = shared.clone();
         let thread = thread::Builder::new().name("aspen-compile".into());
@@ -122,7 +122,7 @@ impl Worker {
     }
 }
 
-fn run(shared: &Shared, queue: &Receiver<(ComponentHash, Bytes)>) {
+fn run(shared: &CacheState, queue: &Receiver<(ComponentHash, Bytes)>) {
     while let Ok((hash, bytes)) = queue.recv() {
         if let Err(error) = shared.get(&hash, || Ok(Some(bytes))) {
             tracing::warn!(component = %hash, %error, "compiling ahead failed");
@@ -130,7 +130,7 @@ fn run(shared: &Shared, queue: &Receiver<(ComponentHash, Bytes)>) {
     }
 }
 
-impl Shared {
+impl CacheState {
     fn get(
         &self,
         hash: &ComponentHash,
@@ -174,7 +174,7 @@ impl Shared {
 
 /// A reserved slot. When the claim is dropped, those who wait for the slot go on, also after a panic.
 struct Claim<'a> {
-    shared: &'a Shared,
+    shared: &'a CacheState,
     hash: &'a ComponentHash,
     compiled: Option<CompileResult>,
 }

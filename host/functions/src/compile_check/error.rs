@@ -48,8 +48,5 @@ pub enum CompileError {
     },
     /// This machine failed.
     #[snafu(display("{source}"), context(false))]
-    Machine {
-        /// The failure.
-        source: HostError,
-    },
+    Machine { source: HostError },
 }

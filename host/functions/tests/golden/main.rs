@@ -52,11 +52,9 @@ use guest::Shard;
 pub struct Case {
     /// Its name in the file.
     pub name: String,
-    /// The component.
     pub component: Bytes,
     /// The exported function.
     pub function: String,
-    /// The question.
     pub ask: Ask,
     /// Shards of the cluster: with more than one, some keys live elsewhere.
     pub shards: u16,

@@ -28,7 +28,7 @@ use super::{
     lock::lock,
     outbox::{Outbox, QueuedFrame, WriteEnd},
 };
-use crate::error::{Cause, NetError, Unanswered};
+use crate::error::{Cause, NetError, NoReplyCause};
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
 use crate::limits::REQUESTS_IN_FLIGHT_MAX;
 use crate::peer::PeerAddr;
@@ -192,7 +192,7 @@ impl Link {
         if frame.kind == FrameKind::Response {
             return Ok(frame.body);
         }
-        let cause = Unanswered::from_body(&frame.body);
+        let cause = NoReplyCause::from_body(&frame.body);
         Err(NetError::Unanswered { peer: self.peer, cause })
     }
 

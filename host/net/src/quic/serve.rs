@@ -22,7 +22,7 @@ use super::{
     outbox::{Outbox, WriteEnd, share},
     silent_dials::SilentDials,
 };
-use crate::error::Unanswered;
+use crate::error::NoReplyCause;
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
 use crate::limits::{BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX};
 use crate::transport::{Handler, Origin, Purpose};
@@ -147,8 +147,8 @@ async fn answer(
     let reply = AssertUnwindSafe(handling).catch_unwind().await;
     let (kind, body) = match reply {
         Ok(body) if body.len() <= BODY_BYTES_MAX => (FrameKind::Response, body),
-        Ok(_) => failure(Unanswered::ReplyTooLarge),
-        Err(_) => failure(Unanswered::HandlerFailed),
+        Ok(_) => failure(NoReplyCause::ReplyTooLarge),
+        Err(_) => failure(NoReplyCause::HandlerFailed),
     };
     if let Some(room) = stream_state.outbox.room(body.len()).await {
         stream_state.outbox.push(Frame { id, kind, body }, room);
@@ -156,7 +156,7 @@ async fn answer(
     drop(place);
 }
 
-fn failure(cause: Unanswered) -> (FrameKind, Bytes) {
+fn failure(cause: NoReplyCause) -> (FrameKind, Bytes) {
     (FrameKind::Failure, Bytes::copy_from_slice(&[cause.to_byte()]))
 }
 

@@ -26,7 +26,7 @@ pub enum LeaderRequest {
     View(ViewStep),
 }
 
-/// The answer.
+/// The answer of a shard's leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum LeaderReply {
     /// The encoded outcome of the proposed command, and the entry time that the shard had reached by then.

@@ -95,7 +95,7 @@ pub struct ReadIndex(pub Option<u64>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmedShard {
     pub shard: ShardId,
-    /// The entry.
+    /// The log index of the confirmed entry.
     pub index: u64,
     /// The time since that moment, in milliseconds.
     pub ago_ms: u64,

@@ -42,7 +42,7 @@ impl SnapshotDue {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Notes that the snapshot is complete which began with `begun` counted bytes. Whoever asked for one
+    /// Notes that the snapshot is complete which began with `begun` counted bytes. A caller that asked for one
     /// meanwhile asks again, if this one is not enough.
     pub fn made(&self, begun: u64) {
         self.wanted.store(false, Ordering::Relaxed);

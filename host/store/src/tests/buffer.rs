@@ -141,7 +141,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn storage_layers_over_a_file_read_like_the_model(
+    fn storage_memtables_over_a_file_read_like_the_model(
         steps in vec(step(), 1..60),
         range in range(),
         limit in prop_oneof![Just(usize::MAX), 1..4usize],

@@ -186,7 +186,7 @@ impl StorageBackend for File {
 
 /// All that the log answered.
 #[derive(Default)]
-struct Answered {
+struct Answers {
     /// The entries of [`SHARD`] that must be there, from index 1 on.
     entries: Vec<RaftEntry>,
     purged: u64,
@@ -195,7 +195,7 @@ struct Answered {
     moved: Vec<RaftEntry>,
 }
 
-impl Answered {
+impl Answers {
     /// Changes the log until the power fails.
     async fn write(&mut self, log: &Log) -> io::Result<()> {
         let (mut shard, mut moves) = (log.shard(SHARD), log.shard(MOVES));
@@ -260,7 +260,7 @@ fn storage_log_loses_nothing_when_the_power_fails_at_any_step_of_an_exchange() {
     let mut exchanges = 0;
     for steps in 0..300 {
         let mut chance = SmallRng::seed_from_u64(steps.into());
-        let (folder, mut answered) = (Folder::new(), Answered::default());
+        let (folder, mut answered) = (Folder::new(), Answers::default());
         let open = || Log::open_in(Arc::new(folder.clone()), PathBuf::from("log"), ME, bounds);
         run(async {
             folder.0.lock().unwrap().budget = u32::MAX;

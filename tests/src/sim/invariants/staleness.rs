@@ -7,11 +7,11 @@ use madsim::time::Instant;
 
 /// The moments at which one client's writes of rising numbers were acknowledged.
 #[derive(Debug, Default)]
-pub struct Acknowledged {
+pub struct Acknowledgements {
     writes: VecDeque<(Instant, u64)>,
 }
 
-impl Acknowledged {
+impl Acknowledgements {
     /// `number` is acknowledged now.
     pub fn note(&mut self, number: u64) {
         self.writes.push_back((Instant::now(), number));

@@ -9,13 +9,13 @@ use std::time::Duration;
 use aspen_client::{Client, stale};
 use madsim::time::Instant;
 
-use crate::sim::invariants::staleness::Acknowledged;
+use crate::sim::invariants::staleness::Acknowledgements;
 use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
 
 const KEY: &str = "{stale}/key";
 
 /// The acknowledged writes, shared by the clients.
-type Writes = Arc<Mutex<Acknowledged>>;
+type Writes = Arc<Mutex<Acknowledgements>>;
 
 pub fn start(site: &Site<'_>) -> WorkUnderWay {
     let writes = Writes::default();

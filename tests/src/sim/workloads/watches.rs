@@ -17,7 +17,7 @@ use madsim::time::{Instant, timeout};
 use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
 
 /// The copies that the watching clients leave, each with the place from which to go on.
-type Copies = Arc<Mutex<Vec<(Copy, WatchFrom)>>>;
+type Copies = Arc<Mutex<Vec<(WatchCopy, WatchFrom)>>>;
 
 /// Longer than a time to live of the work, and than a new leader takes.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -71,13 +71,13 @@ async fn write(worker: Worker) {
 
 /// Records as the changes tell them.
 #[derive(Default)]
-struct Copy {
+struct WatchCopy {
     records: BTreeMap<Key, Record>,
     told: BTreeMap<ShardId, Revision>,
 }
 
 async fn watch(worker: Worker, copies: Copies) {
-    let (mut copy, mut from) = (Copy::default(), WatchFrom::Start);
+    let (mut copy, mut from) = (WatchCopy::default(), WatchFrom::Start);
     while worker.goes_on().await {
         let opened = worker.client.watch(range(), options(from.clone())).await;
         let Ok(mut watch) = opened.map_err(|error| check_error(&error)) else { continue };
@@ -121,7 +121,7 @@ fn check_error(error: &RequestError) {
     assert!(!is_gone, "watches: changes are missing: {error}");
 }
 
-impl Copy {
+impl WatchCopy {
     fn take(&mut self, set: &ChangeSet) {
         let (shard, revision) = (set.shard, set.revision);
         let before = self.told.insert(shard, revision);

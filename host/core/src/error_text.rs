@@ -21,13 +21,14 @@ pub fn text_of(error: &dyn Error) -> String {
 }
 
 /// Lets the `Debug` of errors print their text.
+#[macro_export]
 macro_rules! debug_is_text {
     ($($error:ty),+) => { $(
         impl std::fmt::Debug for $error {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(&$crate::error::text_of(self))
+                f.write_str(&$crate::error_text::text_of(self))
             }
         }
     )+ };
 }
-pub(crate) use debug_is_text;
+pub use debug_is_text;
