@@ -99,6 +99,17 @@ pub fn numbers(files: &Files) -> Result<Vec<u64>, BackupError> {
     numbered(files, "segment-", ".json")
 }
 
+/// Returns true if the chain began, or began anew, after `time`: it then lacks changes since that time.
+pub fn begins_after(files: &Files, time: u64) -> Result<bool, BackupError> {
+    for number in numbers(files)?.into_iter().rev() {
+        let segment = Segment::read(files, number)?;
+        if segment.after <= time || segment.is_first {
+            return Ok(segment.after > time);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns the numbers in the names of files, in order.
 pub fn numbered(files: &Files, before: &str, behind: &str) -> Result<Vec<u64>, BackupError> {
     let path = files.folder();
@@ -114,4 +125,23 @@ pub fn numbered(files: &Files, before: &str, behind: &str) -> Result<Vec<u64>, B
     }
     numbers.sort_unstable();
     Ok(numbers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::files::Keys;
+
+    #[test]
+    fn chain_begins_after_a_time_before_its_latest_gap() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = Files::new(folder.path(), Keys::default());
+        assert!(!begins_after(&files, 5).unwrap(), "no segment");
+        for (number, is_first, after) in [(1, true, 10), (2, true, 30), (3, false, 40)] {
+            let segment = Segment::first("c".into(), number, after);
+            Segment { is_first, until: after + 10, ..segment }.save(&files).unwrap();
+        }
+        let found = [5, 15, 29, 30, 45, 99].map(|time| begins_after(&files, time).unwrap());
+        assert_eq!(found, [true, true, true, false, false, false]);
+    }
 }

@@ -8,7 +8,7 @@ use snafu::ensure;
 use super::chain::{CHANGES, Segment, numbers};
 use super::error::*;
 use super::files::Files;
-use super::functions::{decrypt, read_component};
+use super::functions::{check_schedules, decrypt, read_component};
 use super::hash::RecordsHash;
 use super::manifest::{Functions, Manifest, Totals};
 use super::moment::{bases, ranges};
@@ -37,7 +37,10 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
     }
     let changes = files.inside(CHANGES);
     for number in numbers(&changes)? {
-        check_segment(&changes, &Segment::read(&changes, number)?, &progress)?;
+        let segment = Segment::read(&changes, number)?;
+        let reason = format!("segment {number} has changes of another cluster");
+        ensure!(segment.cluster == newest.cluster, DamagedSnafu { path: changes.folder(), reason });
+        check_segment(&changes, &segment, &progress)?;
     }
     let ranges = ranges(files)?;
     let is_last = ranges.last().is_some_and(|(_, last)| last.get() == newest.time);
@@ -98,5 +101,6 @@ fn check_segment(
 
 fn check_functions(files: &Files, functions: &Functions) -> Result<(), BackupError> {
     let functions = decrypt(files, functions)?;
+    check_schedules(files, &functions)?;
     functions.components.iter().try_for_each(|component| read_component(files, component).map(drop))
 }

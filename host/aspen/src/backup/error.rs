@@ -67,6 +67,11 @@ pub enum BackupError {
     /// The cluster refuses a component or a name.
     #[snafu(display("restoring {what}: {source}"))]
     Write { what: String, source: WriteError },
+    /// Two schedules of one name would be on one shard of the new cluster.
+    #[snafu(display(
+        "two schedules are called {name}, and a shard keeps only one of them: restore with {shards} shards, as before"
+    ))]
+    SameName { name: String, shards: u16 },
     /// The new node has no client.
     #[snafu(display("{source}"), context(false))]
     Connect { source: ConnectError },

@@ -24,7 +24,7 @@ use aspen_core::placement::ShardRouter;
 use snafu::{ResultExt, ensure};
 use tokio::time::sleep;
 
-use super::chain::{CHANGES, Segment, numbered, numbers};
+use super::chain::{CHANGES, Segment, begins_after, numbered, numbers};
 use super::error::*;
 use super::files::Files;
 use super::functions;
@@ -315,8 +315,11 @@ async fn base(
     let unfinished = named(last);
     let mut made = None;
     if unfinished.folder().exists() && Manifest::find(&unfinished)?.is_none() {
-        let begun = Manifest::read_begun(&unfinished)?;
-        if begun.is_some_and(|begun| begun.time >= since.get()) {
+        // The chain may have begun anew in this run, or in an earlier one.
+        if let Some(begun) = Manifest::read_begun(&unfinished)?
+            && begun.time >= since.get()
+            && !begins_after(&files.inside(CHANGES), begun.time)?
+        {
             made = match make(unfinished.clone()).await {
                 // It took too long: the past is not kept any more.
                 Err(BackupError::Request { source: RequestError::Compacted { .. } }) => None,

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 
 use aspen_client::Client;
 use aspen_core::ids::ComponentHash;
+use aspen_core::limits::{ALIASES_MAX, COMPONENTS_MAX};
 use aspen_node::ShardedRaftNode;
 use snafu::{OptionExt, ResultExt, ensure};
 
 use super::error::*;
 use super::files::Files;
-use super::manifest::{Functions, NameContent, ScheduleContent, component_file, component_hash};
+use super::manifest::{AliasContent, Functions, ScheduleContent, component_file, component_hash};
 
 /// Copies the components, names, schedules and settings of now. Components that are in the folder already are not read again.
 pub async fn copy(client: &Client, files: &Files) -> Result<Functions, BackupError> {
@@ -21,7 +22,7 @@ pub async fn copy(client: &Client, files: &Files) -> Result<Functions, BackupErr
     for info in client.components().await? {
         let alias = client.history(info.name.as_str()).await?;
         components.extend(alias.components().copied());
-        names.push(NameContent {
+        names.push(AliasContent {
             name: info.name.to_string(),
             history: alias.history.iter().map(|target| target.component.to_string()).collect(),
             times: alias.history.iter().map(|target| target.time.get()).collect(),
@@ -87,26 +88,82 @@ pub async fn restore(
     for (prefix, limit) in &functions.quotas {
         client.set_quota(prefix, Some(*limit)).await.context(WriteSnafu { what: "the quotas" })?;
     }
-    for name in &functions.names {
-        let what = || format!("the name {}", name.name);
-        for component in &name.history {
-            let bytes = read_component(files, component)?;
-            client.upload(&name.name, bytes).await.with_context(|_| WriteSnafu { what: what() })?;
+    restore_names(&client, files, &functions.names).await
+}
+
+/// Gives each name its history and its canary, and no other entry.
+///
+/// A component is stored only while a name mentions it, and an upload adds to the history. So a spare name holds a canary that
+/// is in no history, for a moment. Names with such a canary come first. They are fewer than the components, so the spare fits.
+async fn restore_names(
+    client: &Client,
+    files: &Files,
+    names: &[AliasContent],
+) -> Result<(), BackupError> {
+    const _: () = assert!(COMPONENTS_MAX <= ALIASES_MAX);
+    let mut spare = String::from("restore");
+    for number in 0..names.len() {
+        if names.iter().all(|name| name.name != spare) {
+            break;
         }
-        let Some((component, percent)) = &name.canary else { continue };
+        spare = format!("restore-{number}");
+    }
+    let mut stored: BTreeSet<&String> = names.iter().flat_map(|name| &name.history).collect();
+    let mut others = vec![];
+    for name in names {
+        match &name.canary {
+            Some((canary, _)) if stored.insert(canary) => {
+                upload_history(client, files, name).await?;
+                let bytes = read_component(files, canary)?;
+                client.upload(&spare, bytes).await.context(writing(name))?;
+                set_canary(client, files, name).await?;
+                client.remove_name(&spare).await.context(writing(name))?;
+            }
+            _ => others.push(name),
+        }
+    }
+    for name in &others {
+        upload_history(client, files, name).await?;
+    }
+    for name in &others {
+        set_canary(client, files, name).await?;
+    }
+    Ok(())
+}
+
+async fn upload_history(
+    client: &Client,
+    files: &Files,
+    name: &AliasContent,
+) -> Result<(), BackupError> {
+    for component in &name.history {
         let bytes = read_component(files, component)?;
-        // Only a component that some name has had can be a canary.
-        let uploaded = client.upload(&name.name, bytes).await;
-        uploaded.with_context(|_| WriteSnafu { what: what() })?;
-        let now = name.history.last().and_then(|hash| component_hash(hash));
-        let reason = format!("{} points nowhere", name.name);
-        let damaged = DamagedSnafu { path: files.folder(), reason };
-        let (now, canary) = now.zip(component_hash(component)).context(damaged)?;
-        let set = async {
-            client.point(&name.name, now).await?;
-            client.canary(&name.name, Some((canary, *percent))).await
-        };
-        set.await.with_context(|_| WriteSnafu { what: what() })?;
+        client.upload(&name.name, bytes).await.context(writing(name))?;
+    }
+    Ok(())
+}
+
+async fn set_canary(
+    client: &Client,
+    files: &Files,
+    name: &AliasContent,
+) -> Result<(), BackupError> {
+    let Some((component, percent)) = &name.canary else { return Ok(()) };
+    let reason = format!("the canary of {} is no hash", name.name);
+    let canary =
+        component_hash(component).context(DamagedSnafu { path: files.folder(), reason })?;
+    client.canary(&name.name, Some((canary, *percent))).await.context(writing(name))
+}
+
+fn writing(name: &AliasContent) -> WriteSnafu<String> {
+    WriteSnafu { what: format!("the name {}", name.name) }
+}
+
+/// Fails if the description of a schedule makes no sense.
+pub fn check_schedules(files: &Files, functions: &Functions) -> Result<(), BackupError> {
+    for content in &functions.schedules {
+        let reason = format!("the schedule {} cannot be read", content.name);
+        ensure!(content.schedule().is_some(), DamagedSnafu { path: files.folder(), reason });
     }
     Ok(())
 }

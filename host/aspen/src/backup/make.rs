@@ -60,9 +60,10 @@ pub async fn make_of(
         }
         None => {
             let mut found = folder.read_dir().context(IoSnafu { what: "read", path: folder })?;
-            // Leases are written before the manifest: the command may have been interrupted there.
+            // Leases are written before the manifest: the command may have been interrupted there, or in the manifest's draft.
             let is_ours = |file: std::io::Result<std::fs::DirEntry>| {
-                file.is_ok_and(|it| it.file_name().to_string_lossy().contains(".leases.gz"))
+                let name = file.map(|it| it.file_name().to_string_lossy().into_owned());
+                name.is_ok_and(|name| name.contains(".leases.gz") || name.starts_with("begun."))
             };
             ensure!(found.all(is_ours), NotEmptySnafu { path: folder });
             begin(client, files, cluster, info.shards).await?

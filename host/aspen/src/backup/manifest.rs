@@ -54,7 +54,7 @@ pub struct ShardContent {
     pub leases: Option<Part>,
 }
 
-/// A file.
+/// A file of a backup, with its size and checksum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     pub file: String,
@@ -71,7 +71,7 @@ pub struct Part {
 pub struct Functions {
     /// The SHA-256 of each component, 64 hex digits. Its file is `component-SHA256.wasm`.
     pub components: Vec<String>,
-    pub names: Vec<NameContent>,
+    pub names: Vec<AliasContent>,
     pub schedules: Vec<ScheduleContent>,
     /// The bounds of the change log; `None` in backups of earlier versions.
     pub retention: Option<Retention>,
@@ -83,9 +83,9 @@ pub struct Functions {
     pub encrypted: Option<String>,
 }
 
-/// A name of a component.
+/// An alias, with its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NameContent {
+pub struct AliasContent {
     pub name: String,
     /// The components that the name pointed to, the present one last.
     pub history: Vec<String>,

@@ -60,6 +60,7 @@ impl Restorable {
             functions
                 .undo_runs(before.schedules, moment.time.get() + 1..=last.until + LISTED_WITHIN_MS);
         }
+        functions::check_schedules(folder, &functions)?;
         Ok(Restorable { moment, functions })
     }
 
@@ -73,12 +74,28 @@ impl Restorable {
         self.moment.manifest.shards
     }
 
-    /// Reads the records as a restore does, and returns their size and hash.
-    pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
+    /// Returns the router of the saved cluster.
+    fn router(&self) -> Result<ShardRouter, BackupError> {
         let path = self.moment.base.folder();
         let router = ShardRouter::new(self.shards());
-        let router =
-            router.or_else(|error| DamagedSnafu { path, reason: error.to_string() }.fail())?;
+        router.or_else(|error| DamagedSnafu { path, reason: error.to_string() }.fail())
+    }
+
+    /// Fails if schedules of one name come from two shards to one: the second would replace the first.
+    fn must_keep_schedules(&self, new: ShardRouter) -> Result<(), BackupError> {
+        let (old, shards, mut origins) = (self.router()?, self.shards(), BTreeMap::new());
+        let schedules = self.functions.schedules.iter().filter_map(ScheduleContent::schedule);
+        for (name, schedule) in schedules {
+            let key = schedule.call.key.as_bytes();
+            let origin = *origins.entry((name.clone(), new.shard(key))).or_insert(old.shard(key));
+            ensure!(origin == old.shard(key), SameNameSnafu { name: name.to_string(), shards });
+        }
+        Ok(())
+    }
+
+    /// Reads the records as a restore does, and returns their size and hash.
+    pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
+        let router = self.router()?;
         let read = Reader::new(self.moment, router, Box::new(|_, _| true)).read()?;
         Ok((read.totals, read.hash))
     }
@@ -91,6 +108,7 @@ impl Restorable {
         is_paused: bool,
         progress: impl Fn(Totals),
     ) -> Result<RecordsHash, BackupError> {
+        self.must_keep_schedules(node.router())?;
         let Restorable { moment, functions } = self;
         let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
         let (files, _) = moment.functions.clone();

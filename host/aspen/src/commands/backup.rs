@@ -72,8 +72,8 @@ pub enum BackupCommand {
     Follow(Follow),
     /// Make a backup of the folder of one node, when a majority of the nodes is lost for good.
     ///
-    /// The node's folder is only read. The backup has everything that this node had. What only the
-    /// lost nodes had is gone.
+    /// The node's folder is only read. The backup has everything that this node had. Data that only
+    /// the lost nodes had is gone.
     FromNode(FromNode),
     /// Read a backup and compare it with its checksums; needs no cluster.
     Check(Check),
@@ -160,7 +160,12 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
     if folder == Path::new("-") {
         return stream(client, options).await;
     }
-    make(client, None, folder, &options.copying, options.json).await
+    tokio_real::select! {
+        made = make(client, None, folder, &options.copying, options.json) => made,
+        () = stop_signal() => {
+            Err(Failure::Refused { message: "interrupted: the same command goes on".into() })
+        }
+    }
 }
 
 /// Prints a backup as a tar archive. Only the files that are not complete yet take room on this machine.
@@ -174,12 +179,21 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     let (bar, files) = (Bar::new("copied"), options.copying.files(spool.path()).streamed());
     let manifest = tokio_real::select! {
         made = backup::make(client, &files, options.copying.rate, |size| bar.add(size)) => made.map_err(refused)?,
-        () = stop_signal() => return Err(interrupted()),
+        () = stop_signal() => {
+            remove_spool(spool.path());
+            return Err(interrupted());
+        }
     };
     bar.bar.finish_and_clear();
     let (Totals { keys, bytes }, time) = (manifest.totals(), Timestamp::new(manifest.time));
     eprintln!("saved: {keys} keys, {}, as of {}", size(bytes), exact_time(time));
     Ok(())
+}
+
+/// Removes a folder in which threads of a backup may still begin a file each.
+fn remove_spool(folder: &Path) {
+    let is_filled = |error: std::io::Error| error.kind() == std::io::ErrorKind::DirectoryNotEmpty;
+    while std::fs::remove_dir_all(folder).is_err_and(is_filled) {}
 }
 
 fn interrupted() -> Failure {

@@ -1,14 +1,15 @@
 //! `aspen backup` and `aspen restore`: everything comes back, and nothing damaged or half done is taken for a cluster.
 
-use std::path::{Path, PathBuf};
+use std::hash::{BuildHasher, RandomState};
+use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aspen_client::{Client, TransactionBuilder};
 use aspen_tests::guests::{component, padded};
 use aspen_tests::small_disk::SmallDisk;
 
-use crate::server::{Server, aspen, path, run};
+use crate::server::{Server, aspen, path, run, told};
 use crate::txn::Node;
 
 /// Commands on the cluster of a folder, which must succeed.
@@ -38,6 +39,37 @@ pub fn restored(backup: &Path, data: &Path, options: &[&str]) -> Server {
     Server::start(&["node", "--data", path(data)])
 }
 
+/// Makes names with histories and canaries. Returns the hash of the first component of `other`.
+fn upload_names(node: &Node) -> String {
+    let bank = component("bank");
+    let [now, before, canary] = [0, 10, 20].map(|size| padded(&bank, size));
+    node.with_client(async |client| {
+        client.upload("bank", now.clone()).await.unwrap();
+        let first = client.upload("other", before).await.unwrap();
+        client.upload("other", now.clone()).await.unwrap();
+        // This canary is in no history.
+        let canary = client.upload("gone", canary).await.unwrap();
+        client.canary("other", Some((canary, 5))).await.unwrap();
+        client.remove_name("gone").await.unwrap();
+        // A restore would like this name for itself. Its canary is in the history of another name.
+        client.upload("restore", now).await.unwrap();
+        client.canary("restore", Some((first, 70))).await.unwrap();
+        first.to_string()
+    })
+}
+
+/// Returns all names with their canaries and histories, without times and callers.
+fn names(dir: &Path) -> Vec<String> {
+    let parse = |line: &str| line.parse::<serde_json::Value>().unwrap();
+    let describe = |info: serde_json::Value| {
+        let history = ok(dir, &["history", info["name"].as_str().unwrap(), "--json"]);
+        let history: Vec<_> =
+            history.lines().map(|line| parse(line)["component"].clone()).collect();
+        format!("{} {} {history:?}", info["name"], info["canary"])
+    };
+    ok(dir, &["functions", "--json"]).lines().map(parse).map(describe).collect()
+}
+
 #[test]
 fn process_backup_brings_everything_back() {
     let node = Node::start(3);
@@ -53,13 +85,7 @@ fn process_backup_brings_everything_back() {
     let lease = node.ok(&["lease", "grant", "--key", "held", "2h"]);
     let lease = lease.strip_prefix("lease ").unwrap_or(&lease).split(' ').next().unwrap();
     node.ok(&["put", "held", "x", "--lease", lease]);
-    let bank = at("bank.wasm");
-    std::fs::write(&bank, component("bank")).unwrap();
-    node.ok(&["upload", path(&bank), "--name", "bank"]);
-    let before = at("before.wasm");
-    std::fs::write(&before, padded(&component("bank"), 10)).unwrap();
-    node.ok(&["upload", path(&before), "--name", "other"]);
-    node.ok(&["upload", path(&bank), "--name", "other"]);
+    let first = upload_names(&node);
     let open = ["bank", "open", "ada", "7", "--key", "account/ada"];
     node.ok(&[&["call"], &open[..]].concat());
     node.ok(&[&["schedule", "later", "--in", "5h"], &open[..]].concat());
@@ -80,7 +106,9 @@ fn process_backup_brings_everything_back() {
     assert_eq!(records(&same), records(&node.dir));
     let shown = ok(&same, &["lease", "show", lease]);
     assert!(shown.contains("of 2h left, 1 keys") && shown.contains("held"), "{shown}");
-    assert_eq!(ok(&same, &["history", "other"]).lines().count(), 2);
+    assert_eq!(names(&same), names(&node.dir));
+    let back = ok(&same, &["rollback", "other"]);
+    assert!(back.starts_with(&format!("other is now sha256:{first},")), "{back}");
     assert_eq!(ok(&same, &["call", "bank", "balance", "ada", "--key", "account/ada"]), "7");
     assert!(ok(&same, &["schedules"]).contains("later"));
     ok(&same, &["verify"]);
@@ -237,6 +265,7 @@ fn process_backup_with_keys_that_are_about_to_end_is_restored() {
     // As if the first attempt had been killed before it had a manifest.
     std::fs::create_dir(&backup).unwrap();
     std::fs::write(backup.join("shard-0.leases.gz"), "").unwrap();
+    std::fs::write(backup.join("begun.new"), "{").unwrap();
     node.ok(&["backup", path(&backup)]);
     let _server = restored(&backup, &data, &[]);
     assert_eq!(ok(&data, &["get", "stays"]), "1");
@@ -289,71 +318,92 @@ async fn fill(ticket: &str) {
     client.close().await;
 }
 
-/// The process is killed whenever it has begun another file, until a backup comes to its end.
+/// Returns a random time below `limit_ms`, and prints it.
+pub fn random_moment(what: &str, limit_ms: u64) -> Duration {
+    let ms = RandomState::new().hash_one(what) % limit_ms;
+    println!("{what} is killed after {ms} ms");
+    Duration::from_millis(ms)
+}
+
+/// Starts a command again and again, and kills it at random moments that tend to be later each time. Ends when the command
+/// succeeds, or when `is_complete` says after a kill that its work was done.
+fn kill_until_complete(dir: &Path, args: &[&str], is_complete: impl Fn() -> bool) {
+    for round in 0..20 {
+        let end = Instant::now() + random_moment(args[0], 50 << round);
+        let mut command = aspen(dir);
+        command.args(args).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut process = command.spawn().unwrap();
+        while Instant::now() < end && process.try_wait().unwrap().is_none() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        process.kill().unwrap();
+        let ended = process.wait_with_output().unwrap();
+        assert!(matches!(ended.status.code(), None | Some(0)), "{ended:?}");
+        if ended.status.success() || is_complete() {
+            return;
+        }
+    }
+    panic!("{args:?} never ends");
+}
+
+/// Sends Ctrl-C to a slow backup as soon as it has begun. Returns its output and its errors.
+fn interrupt(command: &mut Command, has_begun: impl Fn() -> bool) -> (String, String) {
+    command.args(["--rate", "64KiB"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut process = command.spawn().unwrap();
+    while !has_begun() && process.try_wait().unwrap().is_none() {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    Command::new("kill").args(["-INT", &process.id().to_string()]).status().unwrap();
+    let mut ended = process.wait_with_output().unwrap();
+    // An archive is no text.
+    let output = String::from_utf8_lossy(&std::mem::take(&mut ended.stdout)).into_owned();
+    let (code, _, errors) = told(ended);
+    assert_eq!(code, 1, "{errors}");
+    (output, errors)
+}
+
+/// A backup gets Ctrl-C. Then the backup and its restore are killed at random moments, until each comes to its end.
 #[test]
 fn process_backup_that_was_killed_goes_on_as_of_the_same_moment() {
     let node = Node::start(4);
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     tokio_real::runtime::Runtime::new().unwrap().block_on(fill(&ticket));
     let folder = tempfile::tempdir().unwrap();
-    let backup = folder.path().join("backup");
-    let files = |backup: &PathBuf| {
-        let files = backup.read_dir().into_iter().flatten();
-        files.filter(|file| file.as_ref().unwrap().path().to_string_lossy().contains("records"))
-    };
-    let mut killed = 0;
-    for wanted in 1.. {
-        let mut command = aspen(&node.dir);
-        command.args(["backup", path(&backup)]).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut making = command.spawn().unwrap();
-        while files(&backup).count() < wanted && making.try_wait().unwrap().is_none() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        if making.try_wait().unwrap().is_none() {
-            making.kill().unwrap();
-            killed += 1;
-        }
-        let ended = making.wait_with_output().unwrap();
-        if ended.status.success() {
-            break;
-        }
-        // What is written now is not in it.
-        node.ok(&["put", &format!("late{wanted}"), "x"]);
-        if backup.join("manifest.json").exists() {
-            break;
-        }
-    }
-    assert!(killed > 0, "the backup was too fast to be killed");
-    let told = ok(folder.path(), &["backup", "check", path(&backup)]);
-    assert!(told.starts_with("good: 10000 keys, "), "{told}");
+    let [spool, backup, data] = ["spool", "backup", "node"].map(|name| folder.path().join(name));
+    [&spool, &data].iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
 
-    let data = folder.path().join("node");
-    // A restore is killed whenever its log is larger than the time before.
-    let log_bytes = || std::fs::metadata(data.join("log.redb")).map_or(0, |log| log.len());
-    for _ in 0..3 {
-        let mut command = aspen(&data);
-        command.args(["restore", path(&backup), "--data", path(&data)]).stderr(Stdio::piped());
-        let (before, mut restoring) = (log_bytes(), command.spawn().unwrap());
-        while log_bytes() <= before && restoring.try_wait().unwrap().is_none() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        restoring.kill().unwrap();
-        restoring.wait().unwrap();
-        match Server::try_start(&["node", "--data", path(&data)]) {
-            Err(errors) => assert!(errors.contains("run `aspen restore` again"), "{errors}"),
-            Ok(server) => {
-                assert!(before > 0 && ok(&data, &["verify", "--records"]).contains(" 10000 keys"));
-                server.kill();
-                std::fs::remove_dir_all(&data).unwrap();
-                std::fs::create_dir(&data).unwrap();
-            }
-        }
-    }
+    let is_spooled =
+        || spool.read_dir().unwrap().any(|it| it.unwrap().path().join("begun.json").exists());
+    let (archive, errors) =
+        interrupt(aspen(&node.dir).args(["backup", "-"]).env("TMPDIR", &spool), is_spooled);
+    assert!(errors.contains("interrupted: there is no backup"), "{errors}");
+    assert!(!archive.contains("manifest.json"));
+    assert_eq!(spool.read_dir().unwrap().count(), 0);
+
+    let make = ["backup", path(&backup)];
+    let (_, errors) = interrupt(aspen(&node.dir).args(make), || backup.join("begun.json").exists());
+    assert!(errors.contains("interrupted: the same command goes on"), "{errors}");
+    node.fails(&format!("backup check {}", path(&backup)), 1, "is no complete backup");
+    // The moment is chosen: later writes are not in the backup.
+    node.ok(&["put", "late", "x"]);
+    kill_until_complete(&node.dir, &make, || backup.join("manifest.json").exists());
+    let checked = ok(folder.path(), &["backup", "check", path(&backup)]);
+    assert!(checked.starts_with("good: 10000 keys, "), "{checked}");
+
     std::fs::write(data.join("letter"), "dear").unwrap();
-    let server = restored(&backup, &data, &[]);
+    let restore = ["restore", path(&backup), "--data", path(&data)];
+    let start = ["node", "--data", path(&data)];
+    kill_until_complete(&data, &restore, || {
+        // A node that starts must have everything: that is checked below.
+        let Err(errors) = Server::try_start(&start) else { return true };
+        let is_node = data.join("node.json").exists();
+        assert!(!is_node || errors.contains("run `aspen restore` again"), "{errors}");
+        false
+    });
+    let server = Server::start(&start);
     assert!(ok(&data, &["verify", "--records"]).starts_with("read: 10000 keys, "));
     assert!(data.join("letter").exists());
     server.kill();
-    let (code, _, errors) = run(&data, &["restore", path(&backup), "--data", path(&data)]);
+    let (code, _, errors) = run(&data, &restore);
     assert!(code == 1 && data.join("log.redb").exists(), "a complete node stays: {errors}");
 }

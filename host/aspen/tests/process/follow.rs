@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::thread::spawn;
+use std::thread::{JoinHandle, spawn};
 
 use aspen_client::{Client, KeyRange, Timestamp, TransactionBuilder};
 use aspen_tests::guests::{component, padded};
 use serde_json::Value as Json;
 
-use crate::backup::{copy, ok, read_by_python, records, restored};
+use crate::backup::{copy, ok, random_moment, read_by_python, records, restored};
 use crate::server::{aspen, path, run};
 use crate::txn::Node;
 
@@ -46,6 +46,31 @@ impl Follower {
     /// Waits for a whole backup.
     fn whole(&self) {
         while self.lines.recv().unwrap()["keys"].is_null() {}
+    }
+
+    /// Kills the process at a random moment, in the background.
+    fn kill_within(self, limit_ms: u64) -> JoinHandle<()> {
+        let time = random_moment("follow", limit_ms);
+        spawn(move || {
+            std::thread::sleep(time);
+            drop(self);
+        })
+    }
+
+    /// Kills a first run at a random moment, before or after its whole backup. Returns the second run as soon as the
+    /// present can be restored.
+    fn start_after_kill(node: &Node, folder: &Path) -> Follower {
+        // The whole backup begins after a second.
+        Follower::start(node, folder, &[]).kill_within(1_500).join().unwrap();
+        let follower = Follower::start(node, folder, &[]);
+        for _ in 0..300 {
+            let (time, _) = moment(node);
+            follower.until(time);
+            if node.run(&["backup", "check", path(folder), "--at", &text(time)]).0 == 0 {
+                return follower;
+            }
+        }
+        panic!("the second run makes no backup that can be restored");
     }
 }
 
@@ -110,15 +135,16 @@ fn process_backup_that_is_followed_has_every_moment() {
     let lease = node.ok(&["lease", "grant", "--key", "held", "2h"]);
     let lease = lease.strip_prefix("lease ").unwrap().split(' ').next().unwrap().to_string();
     write(&node, 0, &lease);
-    let follower = Follower::start(&node, &backup, &[]);
-    follower.whole();
+    let mut follower = Some(Follower::start_after_kill(&node, &backup));
     let mut moments = vec![];
+    // Killed at any time, it goes on where it was; the next whole backup makes no gap.
     for round in 1..4 {
+        let running = follower.take().unwrap_or_else(|| Follower::start(&node, &backup, &[]));
+        let killed = running.kill_within(500);
         write(&node, round, &lease);
         moments.push(moment(&node));
+        killed.join().unwrap();
     }
-    // Killed at any time, it goes on where it was; the next whole backup makes no gap.
-    drop(follower);
     let bank = folder.path().join("bank.wasm");
     std::fs::write(&bank, component("bank")).unwrap();
     node.ok(&["upload", path(&bank), "--name", "bank"]);
@@ -241,6 +267,7 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
 
     let other = Node::start(2);
     refused(&other.dir, &["backup", "follow", path(&backup)], "is a backup of another cluster");
+    refuses_foreign_files(&backup, &other);
     std::fs::create_dir(at("mine")).unwrap();
     std::fs::write(at("mine").join("letter"), "dear").unwrap();
     refused(&node.dir, &["backup", "follow", path(&at("mine"))], "is no followed backup");
@@ -271,6 +298,36 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     refused(folder.path(), &["backup", "check", path(&damaged)], path(&file));
+}
+
+/// Mixes copies of a followed backup with another cluster, and gives a segment another number.
+fn refuses_foreign_files(backup: &Path, other: &Node) {
+    let begun = backup.with_file_name("begun");
+    copy(&backup.join("base-1"), &begun);
+    std::fs::rename(begun.join("manifest.json"), begun.join("begun.json")).unwrap();
+    refused(&other.dir, &["backup", path(&begun)], "another cluster that was not finished");
+
+    // Every restore reads the newest segment.
+    let name = |number: u64| format!("changes/segment-{number}.json");
+    let newest = (1..).map(name).take_while(|file| backup.join(file).exists()).last().unwrap();
+    for (file, field, value, reason) in [
+        (
+            "base-1/manifest.json",
+            "cluster",
+            Json::from("07".repeat(16)),
+            "changes of another cluster",
+        ),
+        (newest.as_str(), "number", Json::from(0), "is damaged: it is segment 0"),
+    ] {
+        let (edited, data) = (backup.with_file_name(field), backup.with_file_name("never"));
+        copy_all(backup, &edited);
+        let file = edited.join(file);
+        let mut manifest: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
+        manifest[field] = value;
+        std::fs::write(&file, manifest.to_string()).unwrap();
+        refused(&other.dir, &["backup", "check", path(&edited)], reason);
+        refused(&other.dir, &["restore", path(&edited), "--data", path(&data)], reason);
+    }
 }
 
 fn copy_all(from: &Path, to: &Path) {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use aspen_client::{Client, Consumer, ConsumerError, KeyRange, WatchFrom};
-use aspen_tests::guests::component;
+use aspen_tests::guests::{component, padded};
 use serde_json::{Value as Json, json};
 
 use crate::backup::ok;
@@ -48,13 +48,30 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
     node.does(&format!("backup check {backup}"));
     assert_eq!(hash(&node, &format!("restore {backup} --data {}", node.file("old"))), saved);
     // Each file is as its checksum says, and the whole is not.
-    let (mut other, mut short) = (good.clone(), good);
+    let [mut other, mut short, mut newer, mut twice] = [(); 4].map(|()| good.clone());
     other["content"]["1"]["hash"] = json!("07".repeat(32));
     short["content"].as_object_mut().unwrap().remove("1");
-    for (manifest, words) in [(other, "shard 1 have another hash"), (short, "it lacks shard 1")] {
+    newer["form"] = json!(99);
+    // Each file of records is listed twice, and no hash tells.
+    for shard in twice["content"].as_object_mut().unwrap().values_mut() {
+        let part = shard["records"][0].clone();
+        shard["records"] = json!([part, part]);
+        shard["hash"] = Json::Null;
+    }
+    std::fs::write(&file, twice.to_string()).unwrap();
+    node.fails(&format!("backup check {backup}"), 1, "does not belong there");
+    let restore = format!("restore {backup} --data {}", node.file("never"));
+    node.fails(&restore, 1, "the new node has 4 keys, the backup has 8");
+    for (manifest, words) in [
+        (other, "shard 1 have another hash"),
+        (short, "it lacks shard 1"),
+        (newer, "has form 99, this program reads form 1"),
+        (json!("no manifest"), "manifest.json is damaged: invalid type"),
+        (json!({ "form": 1 }), "manifest.json is damaged: missing field"),
+    ] {
         std::fs::write(&file, manifest.to_string()).unwrap();
         node.fails(&format!("backup check {backup}"), 1, words);
-        node.fails(&format!("restore {backup} --data {}", node.file("never")), 1, words);
+        node.fails(&restore, 1, words);
     }
 }
 
@@ -79,10 +96,42 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     has_run("later");
     new.fails("get account/ada", 4, "not found");
     assert!(new.does("schedules --json").contains(r#""paused":true"#));
+    let told = new.run(&["doctor"]).1;
+    assert!(told.contains("schedules paused since a restore: opening: `aspen unpause`"), "{told}");
     assert_eq!(new.does("unpause"), "schedule opening goes on");
     has_run("opening");
     assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
     new.fails("unpause", 0, "nothing is paused");
+    refuses_to_lose_functions(&node, &manifest);
+}
+
+/// Damages the schedule and the component of the backup beside a node of two shards.
+fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
+    let backup = node.file("backup");
+    let restore = format!("restore {backup} --shards 1 --data {}", node.file("never"));
+    let both_fail = |words: &str| {
+        node.fails(&format!("backup check {backup}"), 1, words);
+        node.fails(&restore, 1, words);
+    };
+    let save_with_schedules = |field: &str, values: &[&str]| {
+        let changed = values.iter().map(|value| {
+            let mut schedule = manifest["schedules"][0].clone();
+            schedule[field] = json!(value);
+            schedule
+        });
+        let mut edited = manifest.clone();
+        edited["schedules"] = Json::Array(changed.collect());
+        std::fs::write(node.file("backup/manifest.json"), edited.to_string()).unwrap();
+    };
+    // Both shards have some of these keys.
+    save_with_schedules("key", &["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"]);
+    node.fails(&restore, 1, "two schedules are called opening");
+    save_with_schedules("args", &["no hex"]);
+    both_fail("the schedule opening cannot be read");
+    save_with_schedules("name", &[]);
+    let file = format!("{backup}/component-{}.wasm", manifest["components"][0].as_str().unwrap());
+    std::fs::write(&file, padded(&component("bank"), 10)).unwrap();
+    both_fail(&format!("{file} is damaged: it is another component"));
 }
 
 fn consumer(client: &Client, name: &str) -> Consumer {
@@ -113,6 +162,11 @@ fn process_consumer_goes_on_after_a_restore_and_skips_nothing_unasked() {
     let new = Node::restore(&backup);
     new.does("put order/3 x");
     assert!(matches!(consume(&new, "fast"), Err(ConsumerError::Paused)));
+    let told = new.run(&["doctor"]).1;
+    assert!(
+        told.contains("consumers paused since a restore: fast, slow: `aspen unpause`"),
+        "{told}"
+    );
     let (code, output, errors) = new.run(&["unpause"]);
     assert_eq!(output, "consumer fast goes on\nconsumer slow may not know order/2");
     assert!(code == 1 && errors.contains("still paused: slow;"), "{errors}");

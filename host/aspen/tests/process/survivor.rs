@@ -65,7 +65,10 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
     assert!(files() == untouched, "it may be the last copy");
     // A backup of another node must not go on where this one ended.
     let again = run(third, &["backup", "from-node", path(third), path(&backup)]);
-    assert!(again.0 == 1 && again.2.contains("give a new folder"), "{again:?}");
+    assert!(
+        again.0 == 1 && again.2.contains("give a new folder, outside of the node's"),
+        "{again:?}"
+    );
     assert!(errors.contains("what only the lost nodes had is gone"), "{errors}");
     let left: Vec<_> =
         folder.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
