@@ -8,7 +8,8 @@
 //!
 //! Promises that no node is sent an entry or an access list that its program cannot read. A new cluster has the version of
 //! its founder. An older cluster keeps its version until a client first asks for something newer, so until then its nodes
-//! can go back to the older program. Leaves out profiles of functions, which are each shard's (`functions/profile.rs`).
+//! can go back to the older program. The commit of a join expects the version unchanged, and the commit of a new version
+//! expects the placement map unchanged: so no old program joins while the version rises. Leaves out profiles of functions, which are each shard's (`functions/profile.rs`).
 
 use std::sync::atomic::Ordering;
 
@@ -16,6 +17,7 @@ use aspen_core::access::{AccessChange, Permission};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::protocol::{Command, ErrorReply, Request};
+use aspen_core::transaction::{Read, WriteOp};
 use futures::future::try_join_all;
 
 use crate::context::NodeContext;
@@ -45,9 +47,10 @@ pub async fn check(node: &NodeContext, request: &Request) -> Result<(), ErrorRep
         Permission::Join(key) => !key.is_all(),
         other => matches!(other, Permission::Sign(_)),
     };
+    if let Some(knows) = of_joining_node(request) {
+        return may_join(system::latest::<u32>(node, PROTOCOL_KEY).await?.value, knows);
+    }
     let version = match request {
-        Request::Join { version, .. } => return may_join(node, *version).await,
-        Request::Place(PlacementChange::AddNode { .. }) => return may_join(node, 2).await,
         Request::ChangeAccess(AccessChange::SetRole { permissions, .. })
             if permissions.iter().any(is_of_2) =>
         {
@@ -60,8 +63,17 @@ pub async fn check(node: &NodeContext, request: &Request) -> Result<(), ErrorRep
     require(node, version).await
 }
 
-async fn may_join(node: &NodeContext, knows: u32) -> Result<(), ErrorReply> {
-    let version: u32 = system::latest(node, PROTOCOL_KEY).await?.value;
+/// Returns the version that a joining node knows; `None` if the request adds no node.
+pub fn of_joining_node(request: &Request) -> Option<u32> {
+    match request {
+        Request::Join { version, .. } => Some(*version),
+        Request::Place(PlacementChange::AddNode { .. }) => Some(2),
+        _ => None,
+    }
+}
+
+/// Fails unless a node that `knows` a version may join a cluster that has `version`.
+pub fn may_join(version: u32, knows: u32) -> Result<(), ErrorReply> {
     let reason = format!(
         "the cluster has protocol version {version}, which this program does not know: upgrade Aspen here"
     );
@@ -79,8 +91,23 @@ pub async fn require(node: &NodeContext, version: u32) -> Result<(), ErrorReply>
     }
     let others = placement.nodes.iter().filter(|(id, _)| **id != node.id());
     try_join_all(others.map(|(id, placed)| must_know(node, *id, &placed.address, version))).await?;
-    let raise = |stored: &mut u32| Ok(std::mem::replace(stored, version) < version);
-    system::update(node, PROTOCOL_KEY, raise).await?;
+    raise(node, &placement, version).await
+}
+
+/// Commits a version that all nodes of `asked` know. Fails if the cluster has other nodes by then.
+pub async fn raise(node: &NodeContext, asked: &Placement, version: u32) -> Result<(), ErrorReply> {
+    let change = |present: &mut u32, _: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
+        if *present >= version {
+            return Ok(false);
+        }
+        if system::read::<Placement>(node, PLACEMENT_KEY, reads)?.nodes != asked.nodes {
+            let reason = "the nodes changed while they were asked for their versions".into();
+            return Err(ErrorReply::Unavailable { reason });
+        }
+        *present = version;
+        Ok(true)
+    };
+    system::update_reading(node, PROTOCOL_KEY, change).await?;
     node.protocol().fetch_max(version, Ordering::Relaxed);
     Ok(())
 }

@@ -114,16 +114,28 @@ pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
     name: &str,
     change: impl Fn(&mut T, &mut Vec<WriteOp>) -> Result<bool, ErrorReply>,
 ) -> Result<SystemValue<T>, ErrorReply> {
+    update_reading(node, name, |value, writes, _| change(value, writes)).await
+}
+
+/// Changes a value as [`update_with`] does; `change` may depend on other values, which it gets from [`read`]. The commit
+/// expects these values unchanged too.
+pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
+    node: &NodeContext,
+    name: &str,
+    change: impl Fn(&mut T, &mut Vec<WriteOp>, &mut Vec<Read>) -> Result<bool, ErrorReply>,
+) -> Result<SystemValue<T>, ErrorReply> {
     let until = Instant::now() + MAP_WAIT;
     let mut newest = 0;
     loop {
         if let Some(SystemValue { epoch, value }) = stored_since::<T>(node, name, newest).await {
             let (mut next, mut writes) = (value.clone(), vec![]);
-            if !change(&mut next, &mut writes)? {
+            let mut reads = vec![unchanged(name, epoch)];
+            if !change(&mut next, &mut writes, &mut reads)? {
                 return Ok(SystemValue { epoch, value });
             }
             writes.push(write_of(name, &next)?);
-            let propose = LeaderRequest::Propose(replacement(name, epoch, writes));
+            let transact = Transact { reads, ..Transact::writes(writes) };
+            let propose = LeaderRequest::Propose(Command::Transact(transact));
             let left = until.saturating_duration_since(Instant::now());
             let outcome = match ask(node, ShardId::SYSTEM, propose, left).await {
                 Some(LeaderReply::Outcome(outcome, _)) => decode(&outcome).ok(),
@@ -142,6 +154,17 @@ pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
             return Err(silent());
         }
     }
+}
+
+/// Returns a value as this node has it, and adds to `reads` that the value is still the same.
+pub fn read<T: Default + DeserializeOwned>(
+    node: &NodeContext,
+    name: &str,
+    reads: &mut Vec<Read>,
+) -> Result<T, ErrorReply> {
+    let found = stored::<T>(node, name).ok().flatten().ok_or_else(silent)?;
+    reads.push(unchanged(name, found.epoch));
+    Ok(found.value)
 }
 
 /// Returns the value once it is of `epoch`, or as it is after a moment.
@@ -168,12 +191,11 @@ pub fn write_of<T: Serialize>(name: &str, value: &T) -> Result<WriteOp, ErrorRep
     Ok(WriteOp::set(key_of(name), value))
 }
 
-/// Returns the transaction that does the writes if the value is still of `epoch`.
-fn replacement(name: &str, epoch: u64, writes: Vec<WriteOp>) -> Command {
+/// Returns the expectation that a value is still of `epoch`.
+fn unchanged(name: &str, epoch: u64) -> Read {
     let expected = match epoch {
         0 => Expectation::Absent,
         epoch => Expectation::Version(Version::new(epoch)),
     };
-    let reads = vec![Read::Key { key: key_of(name), expected }];
-    Command::Transact(Transact { reads, ..Transact::writes(writes) })
+    Read::Key { key: key_of(name), expected }
 }

@@ -1,14 +1,21 @@
 //! Claims about the insides of a running node, which no client sees.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
+use aspen_core::protocol::{ErrorReply, PROTOCOL_VERSION};
+use aspen_core::transaction::{Read, WriteOp};
 
 use crate::local::NoNetwork;
 use crate::peer::{SnapshotPart, SnapshotPartRequest};
+use crate::protocol::{PROTOCOL_KEY, raise};
 use crate::replica::Replica;
-use crate::{Clock, Identity, NodeConfig, ShardedRaftNode, Timing, WasmFunctions};
+use crate::{
+    Clock, Identity, NodeConfig, ShardedRaftNode, Timing, WasmFunctions, placement, system,
+};
 
 const SHARD: ShardId = ShardId::new(0);
 
@@ -61,6 +68,30 @@ async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn status_of_a_leader_warns_of_a_clock_that_is_an_hour_off() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = crate::open(folder.path()).await.unwrap();
+    let (client, clock) = (store.client(), store.node().context().clock());
+    client.put("k", "v").await.unwrap();
+    let warning = async || client.status().await.remove(0).1.unwrap().shards.remove(0).warning;
+    assert_eq!(warning().await, None);
+    for (peers_ahead_ms, side) in [(-3_600_000, "ahead"), (3_600_000, "behind")] {
+        let mut warned = None;
+        // The node's own comparison, which finds no peers, may come in between.
+        for _ in 0..3 {
+            clock.compare(&[clock.machine_ms().saturating_add_signed(peers_ahead_ms); 2], 3);
+            warned = warned.or(warning().await);
+        }
+        let warned = warned.unwrap();
+        let told = warned.strip_prefix("the clock of n1 is ").and_then(|it| it.split_once(" s "));
+        let (seconds, rest) = told.expect(&warned);
+        assert!(seconds.parse::<u64>().unwrap().abs_diff(3_600) < 600, "{warned}");
+        assert_eq!(rest, format!("{side} of most nodes: set it, for instance by NTP"));
+    }
+    store.close().await;
+}
+
 /// With the mark, a node that starts would serve every client of its folder.
 #[tokio::test(flavor = "multi_thread")]
 async fn first_access_list_removes_the_mark_that_there_is_none() {
@@ -73,5 +104,35 @@ async fn first_access_list_removes_the_mark_that_there_is_none() {
     let change = aspen_client::AccessChange::SetRole { role, permissions };
     store.client().change_access(change).await.unwrap();
     assert!(!mark.exists());
+    store.close().await;
+}
+
+/// Each of the two has passed its first check when the other one commits.
+#[tokio::test(flavor = "multi_thread")]
+async fn join_and_new_protocol_version_do_not_pass_each_other() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = crate::open(folder.path()).await.unwrap();
+    let (node, next) = (store.node().context(), PROTOCOL_VERSION + 1);
+    let raised = raise(node, &Placement::default(), next).await;
+    assert!(matches!(raised, Err(ErrorReply::Unavailable { .. })), "a node was not asked");
+
+    let map = system::latest::<Placement>(node, PLACEMENT_KEY).await.unwrap().value;
+    let mut old_reads = vec![];
+    assert!(system::read::<u32>(node, PROTOCOL_KEY, &mut old_reads).unwrap() < next);
+    raise(node, &map, next).await.unwrap();
+    let join = PlacementChange::AddNode { address: format!("{}@127.0.0.1:1", "07".repeat(32)) };
+    let joined = placement::change(node, join, None, Some(PROTOCOL_VERSION)).await;
+    assert!(matches!(joined, Err(ErrorReply::Invalid { reason }) if reason.contains("upgrade")));
+
+    // A change that has read the old version is made again.
+    let runs = AtomicU32::new(0);
+    let change = |run: &mut u32, _: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
+        *run = runs.fetch_add(1, Ordering::Relaxed);
+        if *run == 0 {
+            reads.extend_from_slice(&old_reads);
+        }
+        Ok(true)
+    };
+    assert!(system::update_reading(node, "run", change).await.unwrap().value > 0);
     store.close().await;
 }

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use aspen_client::{Client, Profiles, Timestamp};
+use aspen_client::{Client, Profiles, RequestError, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::protocol::NodeMetrics;
@@ -30,6 +30,12 @@ use crate::txn_print::print_ms;
 /// Entries that a replica may lack in a busy cluster: a second's work.
 const LAG_MAX: u64 = 20_000;
 
+/// Entries that a replica of the system group may lack: that group commits one change after the other, and few.
+const SYSTEM_LAG_MAX: u64 = 200;
+
+/// Paused schedules or consumers that are named: a line's worth.
+const NAMES_MAX: usize = 5;
+
 /// A backup that is older is a problem.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -45,7 +51,13 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let metrics: Vec<&NodeMetrics> =
         metrics.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
     let mut problems = diagnosis.problems();
+    for node in &metrics {
+        let clock = wrong_clock(node.node, node.clock_ahead_ms, &problems);
+        problems.extend(clock);
+    }
     problems.extend(lags(&diagnosis));
+    let applied: Vec<_> = metrics.iter().filter_map(|node| system_applied(node)).collect();
+    problems.extend(system_lags(&applied));
     problems.extend(metrics.iter().filter_map(|node| full_log(node)));
     if let Some(folder) = &options.backup {
         let files = Files::new(folder, secret_keys(options.key_file.as_deref())?);
@@ -53,6 +65,10 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     }
     let (epoch, access) = client.access().await?;
     let mut advice: Vec<String> = few_nodes(info.placement.nodes.len()).into_iter().collect();
+    // A shard without a leader would let the command wait in vain.
+    if diagnosis.without_leader().is_empty() {
+        advice.extend(paused(client).await);
+    }
     advice.extend(versions(&metrics));
     advice.extend(old_profiles(&Profiles::of(&diagnosis.nodes)));
     advice.extend(principals(epoch, &access, now()));
@@ -95,6 +111,66 @@ fn lags(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         )
     };
     behind.into_iter().map(line).collect()
+}
+
+/// Returns a node and the last entry that its replica of the system group has applied.
+fn system_applied(node: &NodeMetrics) -> Option<(NodeId, u64)> {
+    let system = node.replicas.iter().find(|replica| replica.shard == ShardId::SYSTEM)?;
+    Some((node.node, system.applied.get()))
+}
+
+/// Returns a line for each node whose replica of the system group is far behind another one.
+fn system_lags(applied: &[(NodeId, u64)]) -> Vec<String> {
+    let most = applied.iter().map(|(_, applied)| *applied).max().unwrap_or(0);
+    let lags = applied.iter().map(|(node, applied)| (*node, most - *applied));
+    let line = |(node, lag): (NodeId, u64)| {
+        format!(
+            "{node} is {lag} entries behind on the system group, which has the placement map and the access list: \
+             check its disk and its network"
+        )
+    };
+    lags.filter(|(_, lag)| *lag > SYSTEM_LAG_MAX).map(line).collect()
+}
+
+/// Returns a line if a node's clock is wrong, unless a shard that the node leads has `told` so.
+fn wrong_clock(node: NodeId, ahead_ms: i64, told: &[String]) -> Option<String> {
+    let clock = format!("the clock of {node} is ");
+    let (seconds, side) =
+        (ahead_ms.unsigned_abs() / 1000, if ahead_ms > 0 { "ahead of" } else { "behind" });
+    let is_new = ahead_ms != 0 && !told.iter().any(|line| line.contains(&clock));
+    is_new.then(|| format!("{clock}{seconds} s {side} most nodes: set it, for instance by NTP"))
+}
+
+/// Returns lines about schedules and consumers that wait since a restore.
+async fn paused(client: &Client) -> Vec<String> {
+    let schedules = client.schedules().await.map(|all| {
+        let paused = all.iter().filter(|(_, schedule)| schedule.is_paused());
+        paused.map(|(name, _)| name.to_string()).collect::<Vec<String>>()
+    });
+    let consumers = client.paused_consumers().await;
+    let consumers = consumers.map(|all| all.into_iter().map(|it| it.name).collect::<Vec<String>>());
+    paused_line("schedules", schedules)
+        .into_iter()
+        .chain(paused_line("consumers", consumers))
+        .collect()
+}
+
+fn paused_line(kind: &str, found: Result<Vec<String>, RequestError>) -> Option<String> {
+    let mut paused = match found {
+        Ok(paused) if paused.is_empty() => return None,
+        Ok(paused) => paused,
+        // The permission to observe is enough for all other checks.
+        Err(error) if error.is_denied() => return None,
+        Err(error) => return Some(format!("paused {kind} cannot be listed: {error}")),
+    };
+    if paused.len() > NAMES_MAX {
+        let more = paused.split_off(NAMES_MAX).len();
+        paused.push(format!("{more} more"));
+    }
+    Some(format!(
+        "{kind} paused since a restore: {}: `aspen unpause` lets them go on",
+        paused.join(", ")
+    ))
 }
 
 /// Returns a line if a node's logs have no room left within their bound.
@@ -191,6 +267,32 @@ mod tests {
         assert!(told.len() == 1 && told[0].starts_with("soon may do nothing"), "{told:?}");
         assert!(principals(1, &list, Timestamp::new(now.get() + 9 * DAY_MS)).is_empty());
         assert_eq!(principals(0, &AccessList::default(), now).len(), 1);
+    }
+
+    #[test]
+    fn wrong_clock_is_named_once() {
+        let node = NodeId::new(2);
+        assert_eq!(wrong_clock(node, 0, &[]), None);
+        let told = wrong_clock(node, -5_500, &[]).unwrap();
+        assert!(told.starts_with("the clock of n2 is 5 s behind most nodes"), "{told}");
+        let by_leader = [format!("s0 on n2: {told}")];
+        assert_eq!(wrong_clock(node, -5_500, &by_leader), None);
+        assert!(wrong_clock(NodeId::new(3), 2_000, &by_leader).unwrap().contains("2 s ahead of"));
+    }
+
+    #[test]
+    fn replica_of_the_system_group_far_behind_is_named() {
+        let applied = [(1, 1_000), (2, 1_000 - SYSTEM_LAG_MAX), (3, 100)];
+        let told = system_lags(&applied.map(|(node, applied)| (NodeId::new(node), applied)));
+        assert!(told.len() == 1 && told[0].starts_with("n3 is 900 entries behind"), "{told:?}");
+    }
+
+    #[test]
+    fn few_of_many_paused_schedules_are_named() {
+        let line =
+            |count: u32| paused_line("schedules", Ok((0..count).map(|n| n.to_string()).collect()));
+        assert_eq!(line(0), None);
+        assert!(line(7).unwrap().contains(": 0, 1, 2, 3, 4, 2 more: `aspen unpause`"));
     }
 
     #[test]

@@ -7,14 +7,15 @@
 
 use std::path::{Path, PathBuf};
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{ShardId, Timestamp};
 use aspen_node::{FolderError, NodeError, ReplicaReport, examine_folder};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::open_files::too_few;
+use crate::commands::values::now;
 use crate::failure::Failure;
-use crate::print::{say, size, tell};
+use crate::print::{say, size, tell, time};
 
 /// `aspen doctor`
 #[derive(Debug, Args)]
@@ -35,10 +36,15 @@ pub struct Doctor {
 /// Room below which a node may soon stop: a snapshot and the latest writes of a small shard.
 const ROOM_MIN: u64 = 256 * 1024 * 1024;
 
+/// Milliseconds that entries may be ahead of a right clock: clients and other nodes add some seconds.
+const AHEAD_MAX_MS: u64 = 60_000;
+
 /// Reads the whole folder and prints what its node has, and what is wrong.
 pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
     let (mut replicas, mut problems, mut is_begun) = (vec![], vec![], false);
+    let mut last_entry: Option<Timestamp> = None;
     let identity = examine_folder(data, |identity, mut replica| {
+        last_entry = last_entry.max(replica.files.time);
         problems.append(&mut replica.problems);
         if as_json {
             replicas.push(replica_json(&replica));
@@ -65,9 +71,11 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
             .push(format!("{} are free on the disk: make room before the node starts", size(room)));
     }
     problems.extend(too_few(identity.shards));
+    problems.extend(last_entry.and_then(|last| late_clock(last, now())));
     let json = json!({
         "node": identity.node.get(), "cluster": format!("{:032x}", identity.cluster), "shards": identity.shards,
         "replicas": replicas, "free_bytes": room, "problems": problems,
+        "time_ms": last_entry.map(Timestamp::get),
     });
     let text = match problems.is_empty() {
         true => format!("{} free on the disk; all is well", size(room)),
@@ -79,6 +87,17 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
         false if as_json => Err(Failure::Refused { message: String::new() }),
         false => Err(Failure::Refused { message: problems.join("\naspen: ") }),
     }
+}
+
+/// Returns a line if the machine's clock is behind the last entry. A clock that is ahead looks like a long stop.
+fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
+    let line = format!(
+        "the clock says {}, but the last entry is of {}: set the clock, for instance by NTP, before the node starts; if \
+         the clock is right, schedules run early until it has caught up",
+        time(now),
+        time(last_entry)
+    );
+    (last_entry.since(now) > AHEAD_MAX_MS).then_some(line)
 }
 
 fn refused(error: &NodeError) -> Failure {
@@ -122,4 +141,20 @@ fn replica_json(replica: &ReplicaReport) -> Json {
         "shard": name(*shard), "first": log.start, "last": log.end.checked_sub(1), "state": files.state,
         "snapshot": files.snapshot,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_behind_the_last_entry_is_named() {
+        let last = Timestamp::new(3_600_000);
+        assert_eq!(late_clock(last, last.after(86_400_000)), None);
+        assert_eq!(late_clock(last, last.before(AHEAD_MAX_MS)), None);
+        let told = late_clock(last, Timestamp::new(0)).unwrap();
+        let expect =
+            "1970-01-01T00:00:00Z, but the last entry is of 1970-01-01T01:00:00Z: set the clock";
+        assert!(told.contains(expect), "{told}");
+    }
 }

@@ -73,6 +73,7 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
     for line in [
         "aspen_build_info{node=\"1\",version=",
         "aspen_shard_leads{node=\"1\",shard=\"system\"} 1",
+        "aspen_shard_commits_total{node=\"1\",shard=\"1\"} ",
         "aspen_requests_total{node=\"1\",kind=\"write\",end=\"conflict\"} 1",
         "aspen_request_duration_seconds_bucket{node=\"1\",kind=\"call\",le=\"+Inf\"} 1",
         "aspen_function_calls_total{node=\"1\",component=\"bank\",function=\"open\",end=\"returned\"} 1",

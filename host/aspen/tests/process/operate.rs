@@ -15,6 +15,7 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("n1");
     let node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
+    let before = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     assert_eq!(run(&dir, &["put", "a", "right"]).0, 0);
     let (code, _, errors) = doctor(&dir);
     assert!(code == 1 && errors.contains("ask `aspen --connect"), "{errors}");
@@ -22,6 +23,9 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     let (code, report, errors) = doctor(&dir);
     assert_eq!((code, &errors[..]), (0, ""));
     assert!(report.contains("\ns0 ") && report.ends_with("all is well"), "{report}");
+    // The time that the clock is compared with.
+    let report: Json = run(&dir, &["doctor", path(&dir), "--json"]).1.parse().unwrap();
+    assert!(u128::from(report["time_ms"].as_u64().unwrap()) >= before, "{report}");
 
     let state = rusqlite::Connection::open(dir.join("shard-0/state-1.db")).unwrap();
     assert_eq!(state.execute("UPDATE kv SET value = x'00'", []).unwrap(), 1);
@@ -52,7 +56,7 @@ fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
     let (code, told, errors) = run(&dir, &["doctor", "--backup", path(&backup)]);
     assert_eq!((code, &errors[..]), (0, ""), "{told}");
     assert!(told.starts_with("all is well: nodes 1, shards 2\n"), "{told}");
-    assert!(told.contains("\nadvice: one node: "), "{told}");
+    assert!(told.contains("\nadvice: one node: ") && !told.contains("paused"), "{told}");
     assert!(told.contains("\nadvice: every ticket may do everything"), "{told}");
     let (code, told, _) = run(&dir, &["doctor", "--json", "--backup", path(folder.path())]);
     let told: serde_json::Value = serde_json::from_str(&told).unwrap();

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
+use aspen_client::KeyRange;
 use aspen_tests::small_disk::SmallDisk;
+use futures::future::{AbortHandle, Abortable};
 
 use crate::server::{ASPEN, GUESTS, Server, aspen, path};
 
@@ -253,6 +255,17 @@ fn process_delete_removes_all_keys_that_begin_alike() {
     node.ok(&["put", "older", "stays"]);
     assert_eq!(node.ok(&["delete", "--prefix", "old/"]), "2500 keys removed");
     assert_eq!(node.ok(&["delete", "--prefix", "old/", "--json"]), r#"{"removed":0}"#);
+
+    // A removal that is interrupted behind its first step goes on.
+    node.ok(&["import", path(&file)]);
+    node.with_client(async |client| {
+        let (handle, registration) = AbortHandle::new_pair();
+        let removal = client.delete_range(KeyRange::prefix("old/"), |_| handle.abort());
+        assert!(Abortable::new(removal, registration).await.is_err());
+    });
+    let rest = node.ok(&["delete", "--prefix", "old/"]);
+    let rest: u32 = rest.strip_suffix(" keys removed").unwrap().parse().unwrap();
+    assert!((1..2_500).contains(&rest), "{rest}");
     assert_eq!(node.ok(&["scan"]), "older\tstays");
     let (code, _, errors) = node.run(&["delete", "--prefix", ""]);
     assert!(code == 2 && errors.contains("say --all"), "{errors}");

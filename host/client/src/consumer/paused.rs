@@ -36,7 +36,7 @@ impl Client {
     /// Returns the consumers that are paused since a restore, in order of names.
     pub async fn paused_consumers(&self) -> Result<Vec<PausedConsumer>, RequestError> {
         let mut paused = vec![];
-        for cursor in self.scan(KeyRange::prefix(TAG), ScanOptions::default()).await? {
+        for cursor in self.cursors().await? {
             let key = cursor.key.to_string();
             let name = key.strip_prefix(TAG).and_then(|rest| rest.strip_suffix("}cursor"));
             let place = place_of(cursor.record.value.as_bytes()).ok();
@@ -48,6 +48,25 @@ impl Client {
             paused.push(PausedConsumer { name: name.into(), cursor, place, start });
         }
         Ok(paused)
+    }
+
+    /// Returns the cursors of all consumers. Skips the other keys with their tags: effects, which may be millions.
+    async fn cursors(&self) -> Result<Vec<Item>, RequestError> {
+        let first = || ScanOptions { limit: 1, ..ScanOptions::default() };
+        let (mut rest, mut cursors) = (KeyRange::prefix(TAG), vec![]);
+        while let Some(item) = self.scan(rest.clone(), first()).await?.pop() {
+            rest = rest.beyond(&item.key, false);
+            let key = item.key.as_bytes();
+            let Some(end) = key.iter().position(|byte| *byte == b'}') else { continue };
+            let tag = &key[..=end];
+            if let Ok(cursor) = Key::new([tag, &b"cursor"[..]].concat()) {
+                let range = KeyRange::prefix(cursor.as_bytes().to_vec());
+                cursors.extend(self.scan(range, first()).await?);
+            }
+            let Some(next) = KeyRange::prefix(tag.to_vec()).end else { break };
+            rest.start = next;
+        }
+        Ok(cursors)
     }
 }
 

@@ -10,19 +10,22 @@ use std::sync::Mutex;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
 use aspen_core::protocol::{ErrorReply, Response};
-use aspen_core::transaction::WriteOp;
+use aspen_core::transaction::{Read, WriteOp};
 use futures::future::join_all;
 
 use crate::context::{NodeContext, led_and_ready};
 use crate::placement::map::look_at_map;
+use crate::protocol::{PROTOCOL_KEY, may_join};
 use crate::replica::failed;
-use crate::system::{latest, stored, update_with, write_of};
+use crate::system::{latest, read, stored, update_reading, write_of};
 
-/// Changes the map, as the leader of the system group. `invited` is a client that may add one node.
+/// Changes the map, as the leader of the system group. `invited` is a client that may add one node. `knows` is the protocol
+/// version of a node that joins.
 pub async fn change(
     node: &NodeContext,
     change: PlacementChange,
     invited: Option<Caller>,
+    knows: Option<u32>,
 ) -> Result<Response, ErrorReply> {
     led_and_ready(node, ShardId::SYSTEM).await?;
     look_at_map(node);
@@ -35,7 +38,10 @@ pub async fn change(
         _ => alive(node).await,
     };
     let given = Mutex::new(None);
-    let make = |placement: &mut Placement, also: &mut Vec<WriteOp>| {
+    let make = |placement: &mut Placement, also: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
+        if let Some(knows) = knows {
+            may_join(read::<u32>(node, PROTOCOL_KEY, reads)?, knows)?;
+        }
         let before = placement.clone();
         let added = placement.change(&change, &alive).map_err(refusal)?;
         if let Some(by) = invited {
@@ -44,7 +50,7 @@ pub async fn change(
         *given.lock().expect("no panic under the lock") = added;
         Ok(*placement != before)
     };
-    let map = update_with(node, PLACEMENT_KEY, make).await?;
+    let map = update_reading(node, PLACEMENT_KEY, make).await?;
     let node = given.into_inner().expect("no panic under the lock");
     Ok(Response::Placed { epoch: map.epoch, node })
 }

@@ -26,6 +26,7 @@ use crate::authorization::{self, audit, budgets};
 use crate::context::{KnownClient, Meter, NodeContext, led_and_ready};
 use crate::functions;
 use crate::placement;
+use crate::protocol::of_joining_node;
 use crate::replica::{Replica, failed};
 use crate::requests::administration;
 use crate::requests::audit_range;
@@ -200,8 +201,8 @@ async fn answer(
     request: Request,
     waits: &mut Waits,
 ) -> Result<Response, ErrorReply> {
-    let place =
-        |change| Box::pin(placement::change(node, change, administration::invited(from, grant)));
+    let (invited, knows) = (administration::invited(from, grant), of_joining_node(&request));
+    let place = |change| Box::pin(placement::change(node, change, invited, knows));
     // A large future that is rarely needed is boxed: it would be in that of every request.
     match request {
         Request::Cluster | Request::Status | Request::Disk => about_node(node, &request),

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{ShardId, Timestamp};
 
 use super::divergence::recorded_divergence;
 use super::install::foreign;
@@ -18,6 +18,8 @@ use crate::types::LogId;
 pub struct ReplicaFiles {
     /// Index of the last entry that the state has; `None` for an empty state, and for one that cannot be used.
     pub state: Option<u64>,
+    /// Entry time of that state.
+    pub time: Option<Timestamp>,
     /// Index of the last entry that the kept snapshot has; `None` without one that can be used.
     pub snapshot: Option<u64>,
     /// Files that are damaged, or were computed wrongly: the next start does not use them.
@@ -39,6 +41,7 @@ pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<Replica
             Ok(_) if diverged.is_some() => {}
             Ok((owner, progress)) if owner == (Owner { identity, shard }) => {
                 files.state = index(progress.applied);
+                files.time = files.state.map(|_| progress.header.clock);
             }
             Ok((owner, _)) => {
                 let foreign = foreign(&file.path, &Owner { identity, shard }, &owner);
