@@ -1,11 +1,12 @@
-//! The worker is a process that is killed again and again: every order is delivered, and counted once.
+//! The worker is a process that is killed at random moments: every order is delivered, and counted once.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use aspen_client::{Val, wave};
 use aspen_tests::cluster::Cluster;
@@ -13,6 +14,15 @@ use aspen_tests::guests::component;
 
 const ROUNDS: u64 = 12;
 const ORDERS: u64 = 10 * ROUNDS;
+
+/// The longest life of a worker after its round's orders: some workers outlive the takeover of one second.
+const LIFE_MS_MAX: u64 = 1_500;
+
+fn life(seed: u128, round: u64) -> Duration {
+    let mut hasher = DefaultHasher::new();
+    (seed, round).hash(&mut hasher);
+    Duration::from_millis(hasher.finish() % LIFE_MS_MAX)
+}
 
 fn worker(folder: &Path) -> Child {
     let lines = std::fs::File::options().append(true).create(true).open(folder.join("lines"));
@@ -31,12 +41,14 @@ async fn outbox_delivers_every_order_though_workers_are_killed() {
     let call = async |function: &str, arguments: &[Val]| {
         client.call("outbox", function, "{shop}", arguments).await.unwrap().value.unwrap()
     };
+    let seed = UNIX_EPOCH.elapsed().unwrap().as_nanos();
+    println!("seed {seed}");
     for round in 0..ROUNDS {
         let mut worker = worker(folder.path());
         for _ in 0..ORDERS / ROUNDS {
             call("order", &["shop".into(), "tea".into()]).await;
         }
-        tokio::time::sleep(Duration::from_millis(round * 130)).await;
+        tokio::time::sleep(life(seed, round)).await;
         worker.kill().unwrap();
         worker.wait().unwrap();
     }

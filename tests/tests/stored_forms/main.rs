@@ -81,6 +81,8 @@ async fn stored_forms_golden_folders_open_and_go_on() {
             let opened = Store::open(dir.path(), content::BEFORE, NO_SNAPSHOTS).await;
             let found = reading::text(&opened, kind).await;
             assert_same(&what, &wanted, &found);
+            // The first set of forms has no change log.
+            onward::tells_changes(&opened, !set.ends_with("folder-1"), &what).await;
             onward::goes_on(opened, dir.path(), kind).await;
         }
     }

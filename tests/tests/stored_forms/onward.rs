@@ -1,11 +1,12 @@
 //! A golden folder in use: the store goes on where the earlier build left it, and stops, and opens again.
 //!
 //! Promises that leases, sessions, uploads, schedules and functions of the folder work, each once with
-//! the clock as it was and once after their time. Leaves out whether all is there (`reading.rs`).
+//! the clock as it was and once after their time, and that its old changes are read. Leaves out whether all
+//! is there (`reading.rs`).
 
 use std::path::Path;
 
-use aspen_client::{Lease, Val};
+use aspen_client::{Cause, ChangeSet, Lease, RequestError, Val};
 use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
@@ -47,6 +48,44 @@ pub async fn goes_on(store: Store, path: &Path, kind: Kind) {
         store.client().put(format!("{tag}small/0"), "by this build").await.unwrap();
     }
     store.close().await;
+}
+
+/// Reads changes that the earlier build wrote, with their values and causes. A folder without a change log refuses.
+pub async fn tells_changes(store: &Store, has_change_log: bool, what: &str) {
+    for tag in tags() {
+        let puts = versions(store, &format!("{tag}small/0")).await;
+        if !has_change_log {
+            let is_off = matches!(puts, Err(RequestError::Compacted { horizon: None, .. }));
+            assert!(is_off, "{what}: {puts:?}");
+            continue;
+        }
+        let (puts, mut before) = (puts.unwrap(), None);
+        let values = ["value 0", "version 2", "version 3", "version 4"];
+        assert_eq!(puts.len(), values.len(), "{what}: {puts:?}");
+        for (set, value) in puts.iter().zip(values) {
+            let change = &set.changes[0];
+            let after = change.after.as_ref().unwrap();
+            assert_eq!(after.value.as_ref().unwrap().as_bytes(), value.as_bytes(), "{what}");
+            assert_eq!(change.before.as_ref(), before, "{what}");
+            assert!(matches!(set.cause, Cause::Transaction { .. }), "{what}: {set:?}");
+            before = Some(after);
+        }
+        let calls = versions(store, &format!("account/{tag}ada")).await.unwrap();
+        match &calls[0].cause {
+            Cause::Call { function, .. } | Cause::CallWithArguments { function, .. } => {
+                assert_eq!(function, "open", "{what}");
+            }
+            other => panic!("{what}: {other:?}"),
+        }
+    }
+}
+
+async fn versions(store: &Store, key: &str) -> Result<Vec<ChangeSet>, RequestError> {
+    let (mut versions, mut all) = (store.client.versions(key)?, vec![]);
+    while let Some(sets) = versions.next_page().await? {
+        all.extend(sets);
+    }
+    Ok(all)
 }
 
 /// Both keys of a pair have one value, or neither exists.

@@ -23,7 +23,8 @@ Examples:
   aspen alias bank bank-next                               only then let it serve
 
 The change log has calls that wrote something, with arguments of up to 256 bytes: `aspen retention` tells for how long. Each
-runs on the keys as they were before it, by its caller and at its time.";
+runs on the keys as they were before it, by its caller and at its time, with another seed and the roles of now. Runs of
+schedules and calls across shards are left out.";
 
 /// `aspen dry-run`
 #[derive(Debug, Args)]
@@ -57,17 +58,25 @@ struct Differences {
     calls: u64,
     results: u64,
     writes: u64,
+    fuel: u64,
     fuel_was: u64,
     fuel_now: u64,
     first: Option<CallComparison>,
 }
 
+/// The numbers of calls in the change log that are not made again, by reason.
+#[derive(Default)]
+struct LeftOut {
+    without_arguments: u64,
+    scheduled: u64,
+    beyond_limit: u64,
+}
+
 /// Makes calls again and tells what differs.
 pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let component = names::hash_of(client, &options.component).await?;
-    let (mut calls, without) = calls(client, options).await?;
-    calls.sort_by_key(|set| set.time);
-    let calls = calls.split_off(calls.len().saturating_sub(options.limit));
+    let (calls, left_out) = calls(client, options).await?;
+    let LeftOut { without_arguments, scheduled, beyond_limit } = left_out;
     let rehearse = |set: ChangeSet| async move {
         let (was, now) = client.rehearse(set.shard, set.revision, component).await?;
         Ok::<_, Failure>((set, was, now))
@@ -75,7 +84,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let ran = iter(calls).map(rehearse).buffered(CALLS_AT_ONCE);
     let add = async |differences: Differences, ran| Ok(differences.add(ran));
     let found = ran.try_fold(Differences::default(), add).await?;
-    let Differences { calls, results, writes, fuel_was, fuel_now, first } = found;
+    let Differences { calls, results, writes, fuel, fuel_was, fuel_now, first } = found;
     if options.json {
         let first = first.map(|(set, was, now)| {
             let (shard, revision) = (set.shard.get(), set.revision.get());
@@ -83,17 +92,24 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
             json!({ "shard": shard, "revision": revision, "call": call_text(&set), "was": was, "now": now })
         });
         return say(&json!({
-            "calls": calls, "other_results": results, "other_writes": writes, "fuel_was": fuel_was,
-            "fuel_now": fuel_now, "without_arguments": without, "first": first,
+            "calls": calls, "other_results": results, "other_writes": writes, "other_fuel": fuel,
+            "fuel_was": fuel_was, "fuel_now": fuel_now, "without_arguments": without_arguments,
+            "scheduled": scheduled, "beyond_limit": beyond_limit, "first": first,
         })
         .to_string());
     }
-    let fuel = fuel_now as f64 / fuel_was.max(1) as f64;
+    let ratio = fuel_now as f64 / fuel_was.max(1) as f64;
     say(&format!(
-        "{calls} calls: {results} with another result, {writes} with other writes; {fuel:.2} of the fuel"
+        "{calls} calls: {results} with another result, {writes} with other writes, {fuel} with other fuel; {ratio:.2} of the fuel"
     ))?;
-    if without > 0 {
-        say(&format!("{without} more calls have larger arguments, which are not kept"))?;
+    for (count, reason) in [
+        (without_arguments, "have larger arguments, which are not kept"),
+        (scheduled, "are runs of schedules, whose arguments are not kept"),
+        (beyond_limit, "are beyond --limit"),
+    ] {
+        if count > 0 {
+            say(&format!("{count} more calls {reason}"))?;
+        }
     }
     let Some((set, was, now)) = first else { return Ok(()) };
     say(&format!("\nfirst: {} at {} of {}", call_text(&set), set.revision, set.shard))?;
@@ -105,25 +121,33 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the calls of a name that can be made again, and the number of those that cannot.
-async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, u64), Failure> {
+/// Returns the latest calls of a name that can be made again, in order of time, and the numbers of the others.
+async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, LeftOut), Failure> {
     let alias = client.history(&options.name).await?;
     let components: BTreeSet<ComponentHash> = alias.components().copied().collect();
     let from = options.since.map_or(WatchFrom::Start, |ms| WatchFrom::Time(Timestamp::new(ms)));
     let watch = WatchOptions { from, keys_only: true, before: false };
     let mut watch = client.watch(KeyRange::all(), watch).await?;
     let mark = client.mark(KeyRange::all()).await?;
-    let (mut calls, mut without) = (vec![], 0);
+    let (mut calls, mut left_out) = (vec![], LeftOut::default());
     while let Some(set) = watch.next_until(&mark).await? {
         match &set.cause {
             Cause::CallWithArguments { component, .. } if components.contains(component) => {
                 calls.push(ChangeSet { changes: vec![], ..set });
             }
-            Cause::Call { component, .. } if components.contains(component) => without += 1,
+            Cause::Call { component, .. } if components.contains(component) => {
+                left_out.without_arguments += 1;
+            }
+            Cause::Schedule { component, .. } if components.contains(component) => {
+                left_out.scheduled += 1;
+            }
             _ => {}
         }
     }
-    Ok((calls, without))
+    calls.sort_by_key(|set| set.time);
+    let latest = calls.split_off(calls.len().saturating_sub(options.limit));
+    left_out.beyond_limit = calls.len() as u64;
+    Ok((latest, left_out))
 }
 
 impl Differences {
@@ -134,6 +158,7 @@ impl Differences {
         self.calls += 1;
         self.results += u64::from(other_result);
         self.writes += u64::from(other_writes);
+        self.fuel += u64::from(fuel(&was) != fuel(&now));
         self.fuel_was += fuel(&was);
         self.fuel_now += fuel(&now);
         if (other_result || other_writes) && self.first.is_none() {

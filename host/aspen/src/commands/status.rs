@@ -17,12 +17,12 @@
 //! looked at again. A shard's line comes from its leader, or if none leads from the replica that applied
 //! most. Of more than `SHARDS_SHOWN` shards only those without a leader are shown, unless `--shards` asks
 //! for all.
-//! With `--json` every replica of every node is printed, as it sees itself.
+//! With `--json` every replica of every node is printed, as it sees itself, with the horizon that the shard's leader tells.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, PeerAddr, Profiles};
+use aspen_client::{ChangeLogStatus, Client, PeerAddr, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use clap::Args;
@@ -89,15 +89,16 @@ async fn look(client: &Client, options: &Status) -> Result<(), Failure> {
     let (info, asked) = settled(client).await?;
     let nodes = asked.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
     let diagnosis = Diagnosis { info: &info, nodes };
+    let logs = change_logs(client, &diagnosis).await;
     match options.json {
         true => {
-            let json = |answer| answer_json(&info, answer);
+            let json = |answer| answer_json(&info, &logs, answer);
             say(&json!(asked.iter().flat_map(json).collect::<Vec<_>>()).to_string())?;
         }
         false => {
             print(&diagnosis, options.shards)?;
-            if diagnosis.problems().is_empty() {
-                print_horizon(client).await?;
+            if !logs.is_empty() {
+                print_horizon(&logs)?;
             }
             let named = |at: &PeerAddr| asked.iter().find(|(address, _)| address == at);
             disk_use::print(client, |at| Some(named(at)?.1.as_ref().ok()?.node)).await?;
@@ -159,9 +160,21 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| say(&format!("\n{line}")))
 }
 
-/// Prints the moment since which all shards keep their changes; nothing if a leader is gone meanwhile.
-async fn print_horizon(client: &Client) -> Result<(), Failure> {
-    let Ok(Ok(logs)) = timeout(ELECTION_WAIT, client.change_logs()).await else { return Ok(()) };
+/// Asks the leaders for the extent of their change logs. Returns none if something is wrong, or a leader is gone
+/// meanwhile: the status does not wait for leaders.
+async fn change_logs(
+    client: &Client,
+    diagnosis: &Diagnosis<'_>,
+) -> Vec<(ShardId, ChangeLogStatus)> {
+    if !diagnosis.problems().is_empty() {
+        return vec![];
+    }
+    let Ok(Ok(logs)) = timeout(ELECTION_WAIT, client.change_logs()).await else { return vec![] };
+    logs
+}
+
+/// Prints the moment since which all shards keep their changes.
+fn print_horizon(logs: &[(ShardId, ChangeLogStatus)]) -> Result<(), Failure> {
     let pruned = logs.iter().filter(|(_, log)| log.horizon.get() > 0);
     let since = pruned.map(|(_, log)| log.horizon_time).max().map_or("the beginning".into(), time);
     match logs.iter().all(|(_, log)| log.retention.is_on()) {
@@ -218,12 +231,13 @@ fn shard_line(shard: &ReplicaStatus, is_led: bool) -> String {
 
 fn answer_json<E: ToString>(
     info: &ClusterInfo,
+    logs: &[(ShardId, ChangeLogStatus)],
     (address, status): &(PeerAddr, Result<NodeStatus, E>),
 ) -> Vec<Json> {
     let address = address.to_string();
     match status {
         Ok(status) => {
-            let replica = |shard| replica_json(&address, status.node, shard);
+            let replica = |shard| replica_json(&address, status.node, shard, logs);
             status.shards.iter().map(replica).collect()
         }
         Err(error) => {
@@ -234,7 +248,13 @@ fn answer_json<E: ToString>(
     }
 }
 
-fn replica_json(address: &str, node: NodeId, shard: &ReplicaStatus) -> Json {
+fn replica_json(
+    address: &str,
+    node: NodeId,
+    shard: &ReplicaStatus,
+    logs: &[(ShardId, ChangeLogStatus)],
+) -> Json {
+    let log = logs.iter().find(|(id, log)| *id == shard.shard && log.retention.is_on());
     let role = match shard.leader == Some(node) {
         _ if shard.failed.is_some() => "failed",
         true => "leader",
@@ -246,6 +266,8 @@ fn replica_json(address: &str, node: NodeId, shard: &ReplicaStatus) -> Json {
         "term": shard.term, "leader": shard.leader.map(|leader| leader.get()),
         "first": shard.first.get(), "last": shard.last.get(), "applied": shard.applied.get(),
         "snapshot": shard.snapshot.get(), "revision": shard.revision.get(),
+        "horizon": log.map(|(_, log)| log.horizon.get()),
+        "horizon_ms": log.map(|(_, log)| log.horizon_time.get()),
         "keys": shard.keys, "digest": shard.digest.to_string(),
         "failed": shard.failed, "warning": shard.warning,
         "replicas": shard.replicas.iter().map(replica).collect::<Vec<_>>(),

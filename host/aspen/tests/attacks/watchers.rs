@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Read};
 use std::ops::RangeInclusive;
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use aspen_client::{Client, KeyRange, RequestError, Retention, WatchFrom, WatchOptions};
@@ -23,6 +24,16 @@ impl Watcher {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         Watcher(child, output)
+    }
+
+    /// Reads one byte a second until the sender of `stop` is dropped, so the pipe is soon full. Returns the bytes too.
+    fn reads_slowly(mut self, stop: &Receiver<()>) -> (Watcher, Vec<u8>) {
+        let (mut bytes, mut byte) = (vec![], [0]);
+        while stop.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+            self.1.get_mut().read_exact(&mut byte).unwrap();
+            bytes.extend(byte);
+        }
+        (self, bytes)
     }
 
     /// Demands these versions of the key, of whose line `read` has been read. Returns the token after the last one.
@@ -64,8 +75,8 @@ async fn process_watchers_that_are_killed_or_slow_miss_nothing_while_nodes_are_k
     let client = nodes.client().await;
     let _load = heat(&client);
     let reader = Client::connect(&nodes.ticket().to_string()).await.unwrap();
-    // One byte for each killed node: the pipe is soon full.
-    let (mut slow, mut bytes) = (Watcher::start(&nodes, "start"), [0; NODES]);
+    let (slow, (go_on, stop)) = (Watcher::start(&nodes, "start"), channel());
+    let slow = std::thread::spawn(move || slow.reads_slowly(&stop));
     let (mut from, mut told) = ("start".to_string(), 0);
     for node in 0..NODES {
         let mut watcher = Watcher::start(&nodes, &from);
@@ -73,10 +84,11 @@ async fn process_watchers_that_are_killed_or_slow_miss_nothing_while_nodes_are_k
         nodes.kill(&[node]);
         let present = reader.get("hot").await.unwrap().unwrap().version.get();
         (from, told) = (watcher.tells(&[], told + 101..=present + 100), present + 100);
-        slow.1.get_mut().read_exact(&mut bytes[node..=node]).unwrap();
         nodes.restart(node);
         nodes.ready(node);
     }
+    drop(go_on);
+    let (mut slow, bytes) = block_in_place(|| slow.join()).unwrap();
     slow.tells(&bytes, 1..=told);
 }
 

@@ -30,6 +30,8 @@ fn process_watch_tells_changes_and_goes_on_with_its_token() {
     assert_eq!(timeless(&output), ["s0 r3 delete a (was 2)"]);
     assert_eq!(node.run(&["watch", "--from", "r2", "--commits", "1", "--prev"]).1, output);
     node.fails("watch --from r99", 1, "was never at r99");
+    node.fails("watch --from 2999-01-01T00:00:00Z", 1, "that moment has not come yet");
+    node.fails(&format!("watch a --from {token}"), 2, "the token brings its prefix");
     let args = ["watch", "b/", "--from", "1h", "--commits", "1", "--json", "--keys-only"];
     let line = node.ok(&args);
     for part in [
@@ -115,25 +117,37 @@ fn process_past_of_a_key_is_read_until_it_is_forgotten() {
     assert!(code == 1 && errors.contains("s0 is at r4"), "{errors}");
     let (code, _, errors) = node.run(&["get", "a", "--at", "2999-01-01T00:00:00Z"]);
     assert!(code == 1 && errors.contains("has not come yet"), "{errors}");
+    node.fails("scan --at r99", 1, "s0 is at r4, and was never at r99");
     assert_eq!(node.run(&["versions", "never"]).0, 4);
+    forgets_the_past(&node);
+}
 
+/// Turns the change log of a shard at r4 off and on again: what is not kept is refused.
+fn forgets_the_past(node: &Node) {
+    let horizon = || {
+        let status = node.does("status --json").parse::<Json>().unwrap();
+        (status[0]["horizon"].as_u64(), status[0]["horizon_ms"].as_u64())
+    };
     assert!(node.does("status").contains("changes are kept since the beginning"));
+    assert_eq!(horizon().0, Some(0));
     let kept = node.ok(&["retention"]);
     assert!(kept.starts_with("s0  keeps 1h and at most 67 MB"), "{kept}");
     assert_eq!(node.ok(&["retention", "--time", "0"]), "s0  keeps no changes");
     assert!(node.does("status").contains("changes are not kept"));
+    assert_eq!(horizon(), (None, None));
     let off = "aspen: the change log is off: `aspen retention --time 1h` turns it on";
-    for args in [&["get", "a", "--at", "r1"][..], &["versions", "a"], &["watch"]] {
-        let (code, _, errors) = node.run(args);
-        assert_eq!((code, &errors[..]), (1, off), "{args:?}");
+    for line in ["get a --at r1", "scan --at r1", "versions a", "watch", "watch --cuts"] {
+        node.fails(line, 1, off);
     }
     // So it is in a state of an earlier version: both bounds are 0.
     assert_eq!(node.ok(&["retention", "--time", "0", "--size", "0"]), "s0  keeps no changes");
     let on = node.ok(&["retention", "--time", "1h"]);
     assert!(on.starts_with("s0  keeps 1h and at most 67 MB"), "{on}");
     node.ok(&["retention", "--time", "2h", "--size", "1GiB"]);
-    let (code, _, errors) = node.run(&["get", "a", "--at", "r1"]);
-    assert!(code == 1 && errors.contains("changes up to r4 are not kept any more"), "{errors}");
+    for line in ["get a --at r1", "scan --at r1", "scan --at 1h", "watch --cuts --from 1h"] {
+        node.fails(line, 1, "changes up to r4 are not kept any more");
+    }
+    assert!(matches!(horizon(), (Some(4), Some(1..))), "{:?}", horizon());
     assert!(node.does("status").contains("changes are kept since 20"));
     let json = node.ok(&["retention", "--json"]);
     assert!(json.contains(r#""retention_bytes":1073741824,"retention_ms":7200000"#), "{json}");

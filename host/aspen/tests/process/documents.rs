@@ -1,6 +1,6 @@
 //! The shell blocks of the README and of `docs/` run as printed, each page as one script in an empty folder.
 //!
-//! A comment behind `aspen get` and `aspen call` is the output, up to a colon and a space; the output must be the same.
+//! A comment behind `aspen get`, `call` and `query` is the output, up to a colon and a space; the output must be the same.
 //! Left out are the lines that build the program, which is built already. The Rust blocks are run by
 //! `tests/documents`.
 
@@ -43,6 +43,28 @@ fn process_documents_security_runs_as_printed() {
     run("docs/security.md", CLUSTER);
 }
 
+/// The pages that are run are named by hand: here, and in `tests/documents/build.rs`.
+#[test]
+fn process_documents_with_blocks_are_all_run() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let rust = std::fs::read_to_string(root.join("tests/documents/build.rs")).unwrap();
+    let lists = [("```sh", include_str!("documents.rs")), ("```rust", rust.as_str())];
+    for file in root.join("docs").read_dir().unwrap() {
+        let page = format!("docs/{}", file.unwrap().file_name().to_string_lossy());
+        if !page.ends_with(".md") {
+            continue;
+        }
+        let text = std::fs::read_to_string(root.join(&page)).unwrap();
+        for (fence, list) in lists {
+            let has_block = text.lines().any(|line| line == fence);
+            assert!(
+                !has_block || list.contains(&format!("\"{page}\"")),
+                "{page}: {fence} is not run"
+            );
+        }
+    }
+}
+
 /// Runs the shell blocks of a page, one after the other.
 fn run(page: &str, before: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -80,7 +102,8 @@ fn builds_the_program(line: &str) -> bool {
 
 /// A line of the script, with a comparison if the page says what the line prints.
 pub fn checked(line: &str) -> String {
-    let prints = ["aspen get ", "aspen call "].iter().any(|start| line.starts_with(start));
+    let prints =
+        ["aspen get ", "aspen call ", "aspen query "].iter().any(|start| line.starts_with(start));
     let shows_more = line.contains("--json") || line.contains("--dry-run");
     match line.split_once(" # ") {
         Some((command, output)) if prints && !shows_more => {

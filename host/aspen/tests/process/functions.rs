@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use aspen_client::{ComponentHash, ShardId};
 use aspen_tests::guests;
 
 use crate::server::{Server, path, run};
@@ -56,7 +57,33 @@ fn process_name_keeps_its_functions_unless_told_otherwise() {
     breaks(&["alias", "f", "g"]);
     ok(&["rollback", "f"]);
     breaks(&["upload", path(&second), "--name", "f"]);
+    writing_commands_print_json(&dir, &first);
     server.interrupt();
+}
+
+/// The name `f` points to the component of `g`, and has pointed to that in `file`.
+fn writing_commands_print_json(dir: &Path, file: &Path) {
+    let json = |args: &[&str]| {
+        let (code, output, errors) = run(dir, &[args, &["--json"]].concat());
+        let json: serde_json::Value = serde_json::from_str(&output).unwrap_or_default();
+        assert!(code == 0 && json.is_object(), "{args:?}: {output}{errors}");
+        json
+    };
+    let granted = json(&["lease", "grant", "1h", "--key", "k"]);
+    let lease = granted["lease"].as_str().unwrap();
+    for command in [
+        &["upload", path(file), "--name", "h"][..],
+        &["alias", "i", "h"],
+        &["rollback", "f"],
+        &["canary", "f", "--to", "g", "--percent", "5", "--allow-breaking"],
+        &["call", "h", "touch", "k", "--key", "k"],
+        &["schedule", "s", "h", "touch", "k", "--key", "k", "--in", "1h"],
+        &["unschedule", "s"],
+        &["lease", "keepalive", lease],
+        &["lease", "revoke", lease],
+    ] {
+        json(command);
+    }
 }
 
 #[test]
@@ -103,6 +130,9 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
     assert_eq!(call(&schedule, "{a}").0, 0);
     assert_eq!(call(&["call", "f", "touch", "{a}/1", "--across"], "{b}/1").1, "false");
     server.interrupt();
+
+    let refused = Server::try_start(&["dev", path(&dir), "--replicas", "5"]).err().unwrap();
+    assert!(refused.contains("was made with 3 replicas, not 5"), "{refused}");
 }
 
 /// Calls are made again on the keys as they were: on those of now, an account could not be opened a second time.
@@ -123,26 +153,65 @@ fn process_dry_run_makes_the_calls_of_the_past_again() {
     node.ok(&[&["call", "bank", "open", "ben", "0"][..], &key].concat());
     node.ok(&[&["call", "bank", "transfer", "ada", "ben", "5"][..], &key].concat());
     node.ok(&[&["call", "bank", "open", &"c".repeat(300), "0"][..], &key].concat());
+    assert_eq!(
+        node.run(&["schedule", "s", "bank", "open", "dan", "0", "--key", "k", "--in", "1s"]).0,
+        0
+    );
+    // It ends when the schedule has run.
+    node.does("watch account/dan --from start --commits 1 --json --timeout 60s");
     let before = node.ok(&["scan", "--json"]);
+
+    let balance = "query bank balance ada --key account/ada";
+    assert_eq!(node.does(balance), "2");
+    assert_eq!(node.does(&format!("{balance} --at r2")), "7", "before the transfer");
+    let json = node.does(&format!("{balance} --at r2 --json"));
+    assert!(json.contains(r#""revision":2"#) && json.contains(r#""value":"7""#), "{json}");
+    node.fails(&format!("{balance} --at r99"), 1, "was never at r99");
 
     let try_with = |component: &str, more: &[&str]| {
         node.ok(&[&["dry-run", "bank", "--component", component], more].concat())
     };
     let same = try_with("bank-next", &[]);
-    let (first, without) = same.split_once('\n').unwrap();
-    assert_eq!(first, "3 calls: 0 with another result, 0 with other writes; 1.00 of the fuel");
-    assert_eq!(without, "1 more calls have larger arguments, which are not kept");
+    let want = [
+        "3 calls: 0 with another result, 0 with other writes, 0 with other fuel; 1.00 of the fuel",
+        "1 more calls have larger arguments, which are not kept",
+        "1 more calls are runs of schedules, whose arguments are not kept",
+    ];
+    assert_eq!(same, want.join("\n"));
     let differs = try_with("other", &["--limit", "1"]);
     assert!(
-        differs.starts_with("1 calls: 1 with another result, 1 with other writes"),
+        differs
+            .starts_with("1 calls: 1 with another result, 1 with other writes, 1 with other fuel"),
         "{differs}"
     );
+    assert!(differs.contains("\n2 more calls are beyond --limit\n"), "{differs}");
     assert!(differs.contains("first: transfer(\"ada\", \"ben\", 5) at r3 of s0"), "{differs}");
     assert!(differs.contains("read    account/ada: version 1"), "as it was then: {differs}");
     let json = try_with("other", &["--json", "--since", "10m"]);
-    assert!(json.contains(r#""calls":3,"#) && json.contains(r#""other_results":3"#), "{json}");
+    let json = json.parse::<serde_json::Value>().unwrap();
+    let counts = ["calls", "other_results", "other_fuel", "scheduled", "beyond_limit"];
+    assert_eq!(counts.map(|name| json[name].as_u64().unwrap()), [3, 3, 3, 1, 0], "{json}");
     assert_eq!(node.ok(&["scan", "--json"]), before, "nothing is written");
+    refuses_dry_runs(&node, ComponentHash::of(&bank));
+}
 
+/// Asks for calls that cannot be made again: of no component, of no call, of the future, and forgotten ones.
+fn refuses_dry_runs(node: &Node, component: ComponentHash) {
     let (code, _, errors) = node.run(&["dry-run", "bank", "--component", "nobody"]);
     assert!(code != 0 && errors.contains("nobody"), "{errors}");
+    node.with_client(async |client| {
+        let put = client.put("k", "v").await.unwrap().revision;
+        for (revision, want) in [
+            (put, format!("revision {put} is of no call whose arguments are kept")),
+            (put.next(), format!("nothing came after {put} yet")),
+        ] {
+            let refused = client.rehearse(ShardId::new(0), revision, component).await;
+            assert_eq!(refused.err().map(|error| error.to_string()), Some(want));
+        }
+    });
+    let dry_run = "dry-run bank --component bank-next --since 10m";
+    node.does("retention --time 0");
+    node.fails(dry_run, 1, "the change log is off");
+    node.does("retention --time 1h");
+    node.fails(dry_run, 1, "are not kept any more");
 }

@@ -1,13 +1,14 @@
 //! Golden vectors of the change log: change sets, requests, and what answers them.
 
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
+use aspen_core::function::Call;
 use aspen_core::ids::{
-    Caller, ComponentHash, LeaseId, Name, Revision, ShardId, Timestamp, Version,
+    Caller, ComponentHash, ComponentRef, LeaseId, Name, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::key::{KeyRange, Value};
 use aspen_core::protocol::{
-    At, ChangesFrom, ChangesPage, ChangesRequest, Command, Consistency, ErrorReply, Outcome,
-    Request, Response, Timed,
+    At, ChangesFrom, ChangesPage, ChangesRequest, Command, Consistency, ErrorReply, Outcome, Query,
+    QueryReply, Rehearsal, Request, Response, Timed,
 };
 use aspen_core::state::{ChangeLogStatus, Retention};
 
@@ -46,6 +47,29 @@ fn changes_are_pinned() {
     let part = Request::Component { component, offset: 300 };
     check(part, &format!("011d{}ac02", "07".repeat(32)));
     check(Timed { time: Timestamp::new(300), message: Request::Cluster }, "01ac0200");
+}
+
+#[test]
+fn calls_in_the_past_are_pinned() {
+    let (shard, revision) = (ShardId::new(2), Revision::new(300));
+    let (component, hash) = (ComponentHash::new([7; 32]), "07".repeat(32));
+    let call = Call {
+        key: key("k"),
+        component: ComponentRef::Hash(component),
+        function: "f".into(),
+        args: "a".into(),
+        reads: vec![],
+    };
+    let query = Query { shard, call, consistency: Consistency::Linearizable, dry_run: true };
+    check(
+        Request::QueryPast { query, at: At::Revision(revision) },
+        &format!("011a02016b01{hash}0166016100000100ac02"),
+    );
+    check(Request::Rehearse { shard, revision, component }, &format!("011e02ac02{hash}"));
+    let reply = |outcome| QueryReply { outcome, dry_run: None };
+    let rehearsal = Rehearsal { was: reply(Outcome::Ticked), now: reply(Outcome::Retained) };
+    check(Response::Rehearsed(Box::new(rehearsal)), "011a10001200");
+    check(Response::Passed { revision }, "0117ac02");
 }
 
 #[test]
