@@ -16,13 +16,13 @@ mod hash;
 
 pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
-pub use lease::{LeaseChange, LeaseImage, Leases};
+pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, Quota, QuotaLimit, Quotas};
 pub use resident::{Resident, ResidentChanges};
 pub use schedule::{FirstRun, LastRun, NewSchedule, Schedule, ScheduleChange, Schedules};
 pub use session::{RequestStatus, SessionChange, SessionImage, Sessions};
 pub use shard::{Header, State};
-pub use tombstone::{TombstoneChange, Tombstones};
+pub use tombstone::{TombstoneChanges, Tombstones};
 pub(crate) use upload::upload_row;
 pub use upload::{UploadChange, UploadId, UploadParts, Uploads};

@@ -38,6 +38,18 @@ pub const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 #[cfg(not(madsim))]
 pub const FILE_SYNC_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A turn of work on a state's file that nobody waits for: a request that finds the core taken loses no more.
+pub const FILE_TURN: Duration = Duration::from_micros(250);
+
+/// The rest after such a turn, as a multiple of the turn: the work takes a tenth of one core.
+pub const FILE_REST_FACTOR: u32 = 9;
+
+/// The longest turn that counts for a rest. A longer one was a commit or a sync, which mostly waits for the disk.
+pub const FILE_TURN_MAX: Duration = Duration::from_millis(2);
+
+/// Instructions of SQLite between two looks at the end of a turn: those of some ten rows.
+pub const FILE_LOOK_INSTRUCTIONS: i32 = 200;
+
 // The Raft log.
 
 /// Requests that may wait for the log's writer, and that one transaction takes: far more than shards.
@@ -117,6 +129,10 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 /// again within about a second. A shard takes at most twice this and a batch. Its encoded change sets have
 /// the same bound once more; those that a watch has read are also kept decoded.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
+
+/// Work on the file rests no more when the next memtable has this part of its bound: the other three quarters leave
+/// the work time to end before apply has to wait.
+pub const HURRY_PART: usize = 4;
 
 /// Memory that a buffered record, outcome or alias takes in addition to its own bytes: its place in a
 /// map, and the overhead of the allocator for two small pieces.

@@ -94,6 +94,12 @@ impl Memtables {
         self.oldest_first.drain(..count);
     }
 
+    /// Frees the memtables that no reader shares, and calls `pace` after each record.
+    pub fn free(self, mut pace: impl FnMut()) {
+        let unshared = self.oldest_first.into_iter().filter_map(Arc::into_inner);
+        unshared.flat_map(|memtable| memtable.records).for_each(|_| pace());
+    }
+
     /// Returns the number of memtables.
     pub fn count(&self) -> usize {
         self.oldest_first.len()

@@ -18,7 +18,10 @@ use crate::client::Client;
 use crate::error::*;
 
 /// Keys of one step: apply takes about a millisecond for them, and other writes of the shard wait so long.
-const STEP_KEYS: u32 = 128;
+const STEP_KEYS: usize = 128;
+
+/// Keys that are looked up at a time: a request costs more than its keys, and a read holds nobody up.
+const PAGE_KEYS: u32 = 7 * STEP_KEYS as u32;
 
 /// The least time between two steps of all shards together, which share the nodes' cores: a million keys take a minute.
 const STEP_EVERY: Duration = Duration::from_millis(8);
@@ -45,25 +48,25 @@ impl Client {
         next_step: &Mutex<Instant>,
         removed: &(impl Fn(u64) + Sync),
     ) -> Result<u64, WriteError> {
-        let (mut rest, mut all) = (range.clone(), 0);
+        let (mut rest, mut all, mut rested) = (range.clone(), 0, Instant::now());
         loop {
-            let begun = Instant::now();
             let Response::Page(page) = self.ask(shard, &first_keys(shard, rest.clone())).await?
             else {
                 return Err(RequestError::Protocol.into());
             };
-            let Some(last) = page.items.last().map(|item| item.key.clone()) else { return Ok(all) };
-            let keys = page.items.into_iter().map(|item| WriteOp::Delete { key: item.key });
-            let step = Transact::writes(keys);
-            let count = step.then.len() as u64;
-            self.must_propose(shard, &Command::Transact(step)).await?;
-            removed(count);
-            all += count;
-            if !page.more {
-                return Ok(all);
+            for items in page.items.chunks(STEP_KEYS) {
+                sleep_until(book(next_step).max(rested)).await;
+                let keys = items.iter().map(|item| WriteOp::Delete { key: item.key.clone() });
+                let begun = Instant::now();
+                self.must_propose(shard, &Command::Transact(Transact::writes(keys))).await?;
+                rested = Instant::now() + begun.elapsed();
+                removed(items.len() as u64);
+                all += items.len() as u64;
             }
-            rest = rest.beyond(&last, false);
-            sleep_until(book(next_step).max(Instant::now() + begun.elapsed())).await;
+            match page.items.last() {
+                Some(last) if page.more => rest = rest.beyond(&last.key, false),
+                _ => return Ok(all),
+            }
         }
     }
 }
@@ -75,10 +78,10 @@ fn book(next_step: &Mutex<Instant>) -> Instant {
     *next
 }
 
-/// Asks for the keys of one step.
+/// Asks for the keys of the next steps.
 fn first_keys(shard: ShardId, range: KeyRange) -> Request {
     let (reads, consistency, view) = (vec![], Consistency::Linearizable, None);
-    let (limit, bytes) = (STEP_KEYS, u32::MAX);
+    let (limit, bytes) = (PAGE_KEYS, u32::MAX);
     let (reverse, keys_only) = (false, true);
     Request::Scan(ScanRequest {
         shard,

@@ -40,7 +40,7 @@ pub struct Leases {
     by_due: BTreeSet<(Timestamp, LeaseId)>,
     /// The keys of all leases: a set for each would have room for eleven keys, and most leases have one.
     attached: BTreeSet<(LeaseId, Key)>,
-    changed: BTreeSet<LeaseId>,
+    changed: LeaseChanges,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,14 +62,8 @@ pub struct LeaseImage {
     pub is_private: bool,
 }
 
-/// A change for the owner to store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseChange {
-    /// Granted or kept alive.
-    Set(LeaseImage),
-    /// Over.
-    Ended(LeaseId),
-}
+/// Changes for the owner to store: leases that were granted or kept alive. `None`: the lease is over.
+pub type LeaseChanges = BTreeMap<LeaseId, Option<LeaseImage>>;
 
 impl Leases {
     /// Adds a lease. The caller has checked that there is room.
@@ -78,7 +72,7 @@ impl Leases {
         let before = self.by_id.insert(image.lease, Lease { image, keys: 0 });
         assert!(before.is_none(), "lease {} granted twice", image.lease);
         self.by_due.insert((image.due, image.lease));
-        self.changed.insert(image.lease);
+        self.changed.insert(image.lease, Some(image));
     }
 
     /// True if this many more leases can be granted.
@@ -146,7 +140,7 @@ impl Leases {
         self.by_due.remove(&(held.image.due, lease));
         held.image.due = due;
         self.by_due.insert((due, lease));
-        self.changed.insert(lease);
+        self.changed.insert(lease, Some(held.image));
     }
 
     /// Attaches a key that is on no other lease.
@@ -168,7 +162,7 @@ impl Leases {
     pub fn end(&mut self, lease: LeaseId) -> Vec<Key> {
         let Some(held) = self.by_id.remove(&lease) else { return vec![] };
         self.by_due.remove(&(held.image.due, lease));
-        self.changed.insert(lease);
+        self.changed.insert(lease, None);
         let keys: Vec<Key> = self.keys(lease).cloned().collect();
         for key in &keys {
             self.attached.remove(&(lease, key.clone()));
@@ -196,13 +190,9 @@ impl Leases {
         self.by_id.is_empty()
     }
 
-    /// Takes the changes since the last time.
-    pub fn take_changes(&mut self) -> Vec<LeaseChange> {
-        let changed = std::mem::take(&mut self.changed).into_iter();
-        let change = |lease| {
-            self.get(lease).map_or(LeaseChange::Ended(lease), |image| LeaseChange::Set(*image))
-        };
-        changed.map(change).collect()
+    /// Takes the changes since the last time. Does no work for each change: apply waits, and they may be a million.
+    pub fn take_changes(&mut self) -> LeaseChanges {
+        std::mem::take(&mut self.changed)
     }
 
     /// Restores a stored lease; its keys follow with [`Self::attach`].

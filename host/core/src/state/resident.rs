@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use crate::ids::{Revision, Timestamp};
 use crate::state::change_log::ChangeLog;
-use crate::state::lease::{LeaseChange, Leases};
+use crate::state::lease::{LeaseChanges, Leases};
 use crate::state::quota::{Quota, Quotas};
 use crate::state::schedule::{ScheduleChange, Schedules};
 use crate::state::session::{SessionChange, Sessions};
-use crate::state::tombstone::{TombstoneChange, Tombstones};
+use crate::state::tombstone::{TombstoneChanges, Tombstones};
 use crate::state::upload::{UploadChange, Uploads};
 use crate::two_phase::{LockChange, Locks};
 
@@ -40,8 +40,8 @@ pub struct Resident {
 #[derive(Clone, Debug, Default)]
 pub struct ResidentChanges {
     pub sessions: Vec<SessionChange>,
-    pub leases: Vec<LeaseChange>,
-    pub tombstones: Vec<TombstoneChange>,
+    pub leases: LeaseChanges,
+    pub tombstones: TombstoneChanges,
     /// [`Tombstones::horizon`].
     pub horizon: Revision,
     pub locks: Vec<LockChange>,

@@ -19,28 +19,24 @@ pub struct Tombstones {
     by_key: BTreeMap<Key, Revision>,
     by_age: BTreeSet<(Revision, Key)>,
     horizon: Revision,
-    changed: BTreeSet<Key>,
+    changed: TombstoneChanges,
 }
 
-/// A change for the owner to store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TombstoneChange {
-    pub key: Key,
-    /// The revision of the removal; `None`: the key exists again, or its removal is forgotten.
-    pub removed: Option<Revision>,
-}
+/// Changes for the owner to store: keys with the revision of their removal. `None`: the key exists again, or its removal is
+/// forgotten.
+pub type TombstoneChanges = BTreeMap<Key, Option<Revision>>;
 
 impl Tombstones {
     /// Notes that `key` was removed at `revision`. Forgets the oldest tombstone if there are too
     /// many.
     pub fn bury(&mut self, key: &Key, revision: Revision) {
         self.restore(key.clone(), revision);
-        self.changed.insert(key.clone());
+        self.changed.insert(key.clone(), Some(revision));
         while self.by_key.len() > TOMBSTONES_MAX {
             let (oldest, key) = self.by_age.pop_first().expect("there are more than the limit");
             self.horizon = self.horizon.max(oldest);
             self.by_key.remove(&key);
-            self.changed.insert(key);
+            self.changed.insert(key, None);
         }
     }
 
@@ -48,7 +44,7 @@ impl Tombstones {
     pub fn raise(&mut self, key: &Key) {
         if let Some(revision) = self.by_key.remove(key) {
             self.by_age.remove(&(revision, key.clone()));
-            self.changed.insert(key.clone());
+            self.changed.insert(key.clone(), None);
         }
     }
 
@@ -73,11 +69,9 @@ impl Tombstones {
         removed.map(|(key, revision)| (key, *revision))
     }
 
-    /// Takes the changes since the last time, in order of keys.
-    pub fn take_changes(&mut self) -> Vec<TombstoneChange> {
-        let changed = std::mem::take(&mut self.changed).into_iter();
-        let change = |key| TombstoneChange { removed: self.removed(&key), key };
-        changed.map(change).collect()
+    /// Takes the changes since the last time. Does no work for each change: apply waits, and they may be 100,000.
+    pub fn take_changes(&mut self) -> TombstoneChanges {
+        std::mem::take(&mut self.changed)
     }
 
     /// Restores a stored tombstone.
@@ -114,10 +108,9 @@ mod tests {
         tombstones.take_changes();
         tombstones.bury(&key(1), Revision::new(90_001));
         assert_eq!(tombstones.horizon(), Revision::new(1), "there was room");
-        let changes = tombstones.take_changes();
-        assert_eq!(
-            changes,
-            [TombstoneChange { key: key(1), removed: Some(Revision::new(90_001)) }]
-        );
+        tombstones.bury(&key(2), Revision::new(90_002));
+        tombstones.raise(&key(2));
+        let changes = [(key(1), Some(Revision::new(90_001))), (key(2), None), (key(3), None)];
+        assert_eq!(tombstones.take_changes(), changes.into());
     }
 }

@@ -35,18 +35,18 @@ impl ApplyWorker {
         files::remove_database(&current.path)
     }
 
-    /// Goes over to `file`, which has all that was flushed; the memtables stay. Readers follow, and the old
-    /// file is deleted.
+    /// Goes over to `file`, which has all that was flushed; the memtables stay. Readers follow, and the flusher
+    /// deletes the old file.
     pub(super) fn go_over_to(
         &mut self,
         file: StateFile,
-        old: SqliteState,
+        old: Box<SqliteState>,
     ) -> Result<(), StoreError> {
         let opened = self.state.read_from(&file.path).map_err(StateFileError::into_sqlite);
         opened.context(StateStorageSnafu { what: "opening", path: &file.path })?;
-        let replaced = std::mem::replace(&mut lock(&self.shared.live).file, file);
+        lock(&self.shared.live).file = file;
         self.shared.close_idle();
-        drop(old);
-        files::remove_database(&replaced.path)
+        self.flusher.remove(old);
+        Ok(())
     }
 }

@@ -20,6 +20,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher};
 use crate::error::chain;
+use crate::limits::HURRY_PART;
 use crate::recovery;
 use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
 use crate::sync::{CompletionSender, lock};
@@ -166,6 +167,9 @@ impl ApplyWorker {
     fn flush_if_due(&mut self) {
         let is_due = self.is_full() || !self.next_flush_waiters.is_empty();
         if self.flusher.is_running() {
+            if self.state.unwritten_bytes() >= self.memtable_bytes_max / HURRY_PART {
+                self.flusher.hurry();
+            }
             return;
         }
         if !is_due {
@@ -208,6 +212,7 @@ impl ApplyWorker {
     /// Waits for the end of the flush that runs. Other work on the file gives way.
     async fn flush_ends(&mut self) {
         self.flusher.hurry();
+        self.flusher.interrupt();
         let flushed = self.flusher.finished().await;
         self.flushed(flushed);
         self.flush_if_due();
@@ -222,8 +227,12 @@ impl ApplyWorker {
                 Ok(())
             }
             FileResult::Tidied => Ok(()),
-            FileResult::Moved { file, old } => Ok(self.go_over_to(file, *old)?),
+            FileResult::Moved { file, old } => Ok(self.go_over_to(file, old)?),
         });
+        if self.flusher.is_running() {
+            // The old file is still to be deleted.
+            return;
+        }
         self.copying = None;
         lock(&self.shared.live).page_bytes = self.flusher.page_bytes();
         if let Err(error) = &result {

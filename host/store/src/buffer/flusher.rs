@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
+use super::pace::{Hurry, pace};
+use crate::files;
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
 use crate::state::{Flush, MovedState, SqliteState, StateFile, tidy};
@@ -35,6 +37,8 @@ enum FileWork {
     Flush(Box<Flush>),
     /// Gives room back; the file is this one.
     Tidy(StateFile),
+    /// Closes and deletes the file that the state has left.
+    Remove(Box<SqliteState>),
 }
 
 /// The writes of a flush.
@@ -66,6 +70,7 @@ struct RunningTask {
     /// Ends work that may as well be done later.
     interrupt: Option<InterruptHandle>,
     done: oneshot::Receiver<(SqliteState, io::Result<FileResult>)>,
+    hurry: Option<Hurry>,
 }
 
 impl Flusher {
@@ -106,18 +111,30 @@ impl Flusher {
         self.begin(FileWork::Tidy(current), interrupt);
     }
 
+    /// Starts to delete the file that the state has left, which takes long if the file is large; no work may run.
+    pub fn remove(&mut self, old: Box<SqliteState>) {
+        self.begin(FileWork::Remove(old), None);
+    }
+
     fn begin(&mut self, work: FileWork, interrupt: Option<InterruptHandle>) {
         let (sender, done) = oneshot::channel();
         self.begun = Instant::now();
-        self.running = Some(RunningTask { interrupt, done });
+        self.running = Some(RunningTask { interrupt, done, hurry: None });
         if let Some(file) = self.file.take() {
             // It cannot be full, for one task runs at a time. If nobody receives, `done` says so.
             let _: Result<(), _> = self.tasks.try_send(FileTask { file, work, done: sender });
         }
     }
 
+    /// Lets the work that runs go on without rests: somebody needs the file soon.
+    pub fn hurry(&mut self) {
+        if let Some(running) = &mut self.running {
+            running.hurry.get_or_insert_with(Hurry::begin);
+        }
+    }
+
     /// Ends work early that is no flush: somebody waits for the file.
-    pub fn hurry(&self) {
+    pub fn interrupt(&self) {
         let interrupt = self.running.as_ref().and_then(|running| running.interrupt.as_ref());
         interrupt.iter().for_each(|interrupt| interrupt.interrupt());
     }
@@ -161,7 +178,8 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
     // hundred thousand pieces of memory. They stay here until the next flush, so that owner is not apply.
     let mut written = FlushedWrites::default();
     while let Some(task) = tasks.recv().await {
-        drop(written);
+        written.0.free(pace());
+        drop(written.1);
         written = task.run();
     }
 }
@@ -170,6 +188,7 @@ impl FileTask {
     /// Does the work, gives the file back, and returns the writes of a flush.
     pub fn run(self) -> FlushedWrites {
         let Self { mut file, work, done } = self;
+        file.set_pace(pace());
         let (file, result, written) = match work {
             FileWork::Flush(flush) => {
                 let reached = flush.progress.applied;
@@ -183,6 +202,12 @@ impl FileTask {
                 }
                 other => (file, other.map(|_| FileResult::Tidied), FlushedWrites::default()),
             },
+            FileWork::Remove(old) => {
+                let path = old.path().to_path_buf();
+                drop(old);
+                let removed = files::remove_database(&path).map(|()| FileResult::Tidied);
+                (file, removed, FlushedWrites::default())
+            }
         };
         // Apply may have panicked since.
         let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));

@@ -10,8 +10,8 @@ use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LeaseId, Name, Revision, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::state::{
-    ChangeLog, LeaseChange, LeaseImage, Leases, Quotas, Resident, ResidentChanges, ScheduleChange,
-    Schedules, Tombstones, UploadChange, Uploads,
+    ChangeLog, LeaseImage, Leases, Quotas, Resident, ResidentChanges, ScheduleChange, Schedules,
+    Tombstones, UploadChange, Uploads,
 };
 use aspen_core::two_phase::{LockChange, Locks};
 use aspen_core::view::View;
@@ -75,12 +75,12 @@ impl ResidentStore {
         let ResidentChanges { sessions, leases, tombstones, horizon, locks, schedules, .. } =
             changes;
         self.sessions.store(db, sessions)?;
-        for change in leases {
-            store_lease(db, *change)?;
+        for (lease, image) in leases {
+            store_lease(db, *lease, *image)?;
         }
-        for change in tombstones {
-            let key = change.key.as_bytes();
-            match change.removed {
+        for (key, removed) in tombstones {
+            let key = key.as_bytes();
+            match removed {
                 Some(revision) => {
                     let sql = "INSERT OR REPLACE INTO tombstone VALUES (?1, ?2, ?3)";
                     let sum = sum(&[key], &[revision.get()]);
@@ -119,16 +119,20 @@ impl ResidentStore {
     }
 }
 
-fn store_lease(db: &Connection, change: LeaseChange) -> Result<(), rusqlite::Error> {
-    match change {
-        LeaseChange::Set(image) => {
-            let LeaseImage { lease, ttl_ms, due, is_private } = image;
+fn store_lease(
+    db: &Connection,
+    lease: LeaseId,
+    image: Option<LeaseImage>,
+) -> Result<(), rusqlite::Error> {
+    match image {
+        Some(image) => {
+            let LeaseImage { ttl_ms, due, is_private, .. } = image;
             let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5)";
             let (ttl_ms, due) = (ttl_ms.cast_signed(), due.get().cast_signed());
             let row = (lease.get().cast_signed(), ttl_ms, due, is_private, lease_sum(&image));
             db.prepare_cached(sql)?.execute(row)?;
         }
-        LeaseChange::Ended(lease) => {
+        None => {
             let mut statement = db.prepare_cached("DELETE FROM lease WHERE id = ?1")?;
             statement.execute([lease.get().cast_signed()])?;
         }

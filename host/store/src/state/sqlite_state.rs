@@ -26,7 +26,7 @@ use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files::{sync_folder, sync_if_present, with_suffix};
-use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_WAIT};
+use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS};
 use crate::memtable::{ChangeBatches, Memtables, MergeIterator};
 use crate::types::{LogId, StoredMembership};
 
@@ -188,6 +188,16 @@ impl SqliteState {
     /// Copies the state to the new file `to`, in order of keys and without free pages.
     pub fn copy_to(&self, to: &Path) -> Result<(), rusqlite::Error> {
         self.db.execute("VACUUM INTO ?1", [to.to_string_lossy()]).map(|_| ())
+    }
+
+    /// Lets SQLite call `pace` every few rows from now on, in flushes and copies.
+    pub fn set_pace(&mut self, mut pace: impl FnMut() + Send + 'static) {
+        let goes_on = move || {
+            pace();
+            false
+        };
+        // It fails only for a connection that is borrowed from another library.
+        let _: Result<(), _> = self.db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(goes_on));
     }
 
     /// Returns a handle that ends a checkpoint or a copy with an error.
