@@ -2,8 +2,8 @@
 """Plants a random sample of mutants of aspen-store and aspen-node, all in one build. Needs cargo-mutants 27.
 
     tests/mutants.py plant [SEED]     changes the sources, builds them, and lists the mutants
+    tests/mutants.py test [FILTER]    runs for each mutant the tests that call its function; FILTER is one of cargo-nextest
     ASPEN_MUTANTS=7 cargo nextest run --workspace     with mutant 7; 7,12 for two at once. Likewise `cargo sim sweep`
-    ASPEN_REACHED=/tmp/reached cargo nextest run --workspace     notes which tests call the function of which mutant
     tests/mutants.py remove           takes the mutants out of the sources
 
 cargo-mutants would compile both crates and their tests again for each mutant. Here each mutated function gets one more line,
@@ -12,10 +12,12 @@ Leaves out mutants of constants, which cannot be chosen at run time.
 """
 
 import json
+import os
 import random
 import re
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -24,6 +26,8 @@ CRATES = [ROOT / "host/store/src", ROOT / "host/node/src"]
 SAMPLE = 60
 # Many mutants do not compile.
 DRAWN = 130
+TESTS_AT_ONCE = 12
+RESULT = re.compile(r"^ +(PASS|FAIL|TIMEOUT|SIG[A-Z]+) \[ *([\d.]+)s\] .* (\S+)$", re.MULTILINE)
 MARK = re.compile(r" // mutant (\w+)$")
 
 SWITCH = """
@@ -100,12 +104,56 @@ def plant(seed):
     while marks := unviable():
         remove(lambda mark: mark in marks)
         mutants = {number: it for number, it in mutants.items() if str(number) not in marks}
-    for number in list(mutants)[:SAMPLE]:
-        print(number, mutants[number]["name"])
+    sample = "".join(f"{number} {mutants[number]['name']}\n" for number in list(mutants)[:SAMPLE])
+    (FOLDER / "sample").write_text(sample)
+    print(sample, end="")
 
 
-if sys.argv[1:2] not in (["plant"], ["remove"]):
+def nextest(expression, options=(), **env):
+    """Runs tests of the planted build. Returns the result, the seconds and the name of each test that ended."""
+    listed = ["--binaries-metadata", FOLDER / "binaries.json", "--cargo-metadata", FOLDER / "cargo.json"]
+    command = ["cargo", "nextest", "run", *listed, "--color", "never", "-E", expression, *options]
+    told = subprocess.run(command, cwd=ROOT, env=os.environ | env, capture_output=True, text=True).stderr
+    return [(result, float(seconds), name) for result, seconds, name in RESULT.findall(told)]
+
+
+def judge(number, seconds):
+    """Returns the first test that fails with a mutant, or `None`. `seconds` has the times of the tests to try."""
+    left = sorted(seconds, key=seconds.get)
+    # Most mutants fail one of the shortest tests.
+    while left:
+        names, left = left[:TESTS_AT_ONCE], left[TESTS_AT_ONCE:]
+        config = FOLDER / f"{number}.toml"
+        hung = f'period = "{int(20 + 4 * seconds[names[-1]])}s", terminate-after = 1, grace-period = "0s"'
+        config.write_text(f"[profile.default]\nslow-timeout = {{ {hung} }}\n")
+        options = ["--config-file", config, "--max-fail", "1:immediate"]
+        ended = nextest(" | ".join(f"test(={name})" for name in names), options, ASPEN_MUTANTS=number)
+        if failed := [f"{name} ({result})" for result, _, name in ended if result != "PASS"]:
+            return failed[0]
+
+
+def test(expression):
+    lists = {"binaries": "nextest list --workspace --list-type binaries-only --message-format json", "cargo": "metadata --format-version 1"}
+    for name, command in lists.items():
+        (FOLDER / f"{name}.json").write_bytes(subprocess.check_output(["cargo", *command.split()], cwd=ROOT))
+    reached = FOLDER / "reached"
+    reached.write_text("")
+    seconds = {name: seconds for result, seconds, name in nextest(expression, ASPEN_REACHED=str(reached)) if result == "PASS"}
+    calls = [line.split() for line in reached.read_text().splitlines()]
+
+    def verdict(line):
+        number = line.split()[0]
+        tests = {name: seconds[name] for mutant, name in calls if mutant == number and name in seconds}
+        print(f"{line}\n    {judge(number, tests) or f'MISSED by {len(tests)} tests'}", flush=True)
+
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(verdict, (FOLDER / "sample").read_text().splitlines()))
+
+
+if sys.argv[1:2] not in (["plant"], ["test"], ["remove"]):
     sys.exit(__doc__)
+if sys.argv[1] == "test":
+    sys.exit(test(sys.argv[2] if sys.argv[2:] else "all()"))
 remove(lambda mark: True)
 if sys.argv[1] == "plant":
     plant(int(sys.argv[2]) if sys.argv[2:] else 1)

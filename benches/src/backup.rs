@@ -13,6 +13,7 @@ use crate::cluster::Cluster;
 use crate::dev::aspen;
 use crate::failure::Failure;
 use crate::load;
+use crate::peers::Servers;
 
 /// Keys of 1,000 bytes each.
 const KEYS: u64 = 1_000_000;
@@ -25,6 +26,9 @@ const IN_FLIGHT: usize = 64;
 
 /// Turns with a backup, each between two turns without.
 const TURNS: usize = 11;
+
+/// The time of the writes before a whole backup, and after it.
+const AROUND: Duration = Duration::from_secs(40);
 
 /// The time for which the cluster is followed.
 const FOLLOWED: Duration = Duration::from_secs(15);
@@ -50,6 +54,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         speed(run(&connect, &["backup".as_ref(), "check".as_ref(), &saved])?)
     );
     in_turns(folder.path(), &connect, &|| rate(time))?;
+    whole(&folder.path().join("whole"), &connect, &rate)?;
     follow(&folder.path().join("followed"), &connect, &rate)?;
     runtime.block_on(client.close());
     cluster.stop()?;
@@ -101,6 +106,34 @@ fn in_turns(
     }
     ratios.sort_by(f64::total_cmp);
     println!("{IN_FLIGHT} puts in flight beside a backup, against without: {ratios:.2?}");
+    Ok(())
+}
+
+/// Tells what a backup takes from others from its beginning to its end: its views grow old meanwhile.
+fn whole(
+    folder: &Path,
+    connect: &Path,
+    rate: &impl Fn(Duration) -> Result<f64, Failure>,
+) -> Result<(), Failure> {
+    let before = rate(AROUND)?;
+    let mut backup = Command::new(aspen()?);
+    backup.arg("--connect").arg(connect).arg("backup").arg(folder).stdout(Stdio::null());
+    let (begun, mut backup, mut rates) = (Instant::now(), Servers(vec![backup.spawn()?]), vec![]);
+    let ended = loop {
+        rates.push(rate(AROUND / 10)?);
+        if let Some(ended) = backup.0[0].try_wait()? {
+            break ended;
+        }
+    };
+    if !ended.success() {
+        return Err("the backup failed".into());
+    }
+    let (took, after) = (speed(begun.elapsed()), rate(AROUND)?);
+    let during = rates.iter().sum::<f64>() / rates.len() as f64;
+    println!(
+        "backup, busy cluster      {took}; puts {:.2} of those without ({before:.0}, {during:.0}, {after:.0}/s)",
+        2.0 * during / (before + after)
+    );
     Ok(())
 }
 

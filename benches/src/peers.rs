@@ -29,7 +29,7 @@ const LOADS: [(&str, usize, usize); 9] = [
     ("watch", 10_000, 10),
 ];
 
-/// The processes of another store; killed however this ends.
+/// Processes that are killed however this ends.
 pub struct Servers(pub Vec<Child>);
 
 impl Drop for Servers {
