@@ -17,6 +17,9 @@ use crate::load::{self, Work};
 /// Turns of each cluster, of an eighth of a load's time each. Together they cover several flushes and snapshots.
 const TURNS: usize = 40;
 
+/// Turns with watches, each between two turns without, of a quarter of a load's time.
+const WATCH_TURNS: usize = 9;
+
 const IN_FLIGHT: usize = 256;
 
 /// Writes whose way to a watcher is timed.
@@ -34,7 +37,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     without.stop()?;
     runtime.block_on(async {
         let client = cluster.client().await?;
-        for watchers in [1, 100, 1_000, 10_000] {
+        for watchers in [1, 100, 10_000] {
             watch(&cluster, &client, watchers, time).await?;
         }
         client.close().await;
@@ -82,7 +85,7 @@ async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result
     Ok(())
 }
 
-/// Prints the rate of puts while this many watch one key, against the rate before and after, and the time from a put
+/// Prints the rate of puts while this many watch one key, against the rates before and after, in turns; and the time from a put
 /// of that key to all of them.
 async fn watch(
     cluster: &Cluster,
@@ -93,22 +96,28 @@ async fn watch(
     // The median of short runs: a flush spoils few of them.
     let rate = async || {
         let mut rates = vec![];
-        for _ in 0..16 {
-            rates.push(load::run(client, load::put, IN_FLIGHT, time / 16).await?.rate);
+        for _ in 0..5 {
+            rates.push(load::run(client, load::put, IN_FLIGHT, time / 20).await?.rate);
         }
         Ok::<_, Failure>(median(rates))
     };
-    let before = rate().await?;
-    let (clients, watches) = open(cluster, watchers).await?;
-    let with = (rate().await? + rate().await?) / 2.0;
-    let median = until_told(client, watches).await?;
-    for client in clients {
-        client.close().await;
+    let (mut before, mut ratios, mut told) = (rate().await?, vec![], 0.0);
+    for turn in 1..=WATCH_TURNS {
+        let (clients, watches) = open(cluster, watchers).await?;
+        let with = rate().await?;
+        if turn == WATCH_TURNS {
+            told = until_told(client, watches).await?;
+        }
+        join_all(clients.iter().map(Client::close)).await;
+        let after = rate().await?;
+        ratios.push(2.0 * with / (before + after));
+        before = after;
     }
-    let ratio = with / ((before + rate().await?) / 2.0);
+    ratios.sort_by(f64::total_cmp);
     println!(
-        "{watchers:>6} watch a key   {with:>8.0}/s puts of others, {ratio:.2} of the rate without; from a put of the key \
-         to all of them {median:.1} ms"
+        "{watchers:>6} watch a key: puts of others {:.2} of the rate without {ratios:.2?}; from a put of the key to all of them \
+         {told:.1} ms",
+        median(ratios.clone())
     );
     Ok(())
 }

@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const REST: Duration = Duration::from_secs(90);
 
 /// Small writes a second, before the large ones and while room comes back.
-const RATE: u64 = 2_000;
+const RATE: u64 = 1_000;
 
 /// Measures the room, and what small writes feel of its return.
 pub fn measure(time: Duration) -> Result<(), Failure> {

@@ -16,6 +16,7 @@ mod members;
 mod open_views;
 mod parts;
 mod propose;
+mod range_union;
 mod rate;
 mod read;
 mod service;

@@ -5,9 +5,9 @@
 //!                                              b..d is woken, and reads r42 itself
 //! ```
 //!
-//! Promises that apply wakes one task and that change sets are read once, however many clients wait; and that nobody
-//! is left asleep: a range is compared with every change set after the revision that its client has seen. Leaves out
-//! the pages that clients get (`requests/changes.rs`).
+//! Promises that apply wakes one task and that change sets are read once, however many clients wait; that changes which nobody
+//! waits for cost one search each; and that nobody is left asleep: a range is compared with every change set after the revision
+//! that its client has seen. Leaves out the pages that clients get (`requests/changes.rs`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -21,6 +21,7 @@ use futures::future::{Either, select};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::range_union::RangeUnion;
 use crate::limits::{CHANGES_PAUSE, CHANGES_PAUSE_EACH, CHANGES_READ_BYTES};
 
 /// All who wait for changes of one shard.
@@ -36,6 +37,8 @@ struct Waiting {
     /// All ranges were compared with the change sets up to this revision.
     through: Revision,
     ranges: BTreeMap<u64, (KeyRange, oneshot::Sender<Revision>)>,
+    /// Has the keys of all `ranges`, and of some that have left.
+    watched: RangeUnion,
     /// The number of the next one who waits.
     next: u64,
     /// The time before which the change log is not read again: what comes until then is read at once.
@@ -92,6 +95,10 @@ impl Watchers {
         let number = waiting.next;
         waiting.next += 1;
         waiting.ranges.insert(number, (range.clone(), wake));
+        waiting.watched.add(range);
+        if waiting.watched.parts() > 2 * waiting.ranges.len() {
+            waiting.forget_left();
+        }
         Some(Watcher { watchers: self, number, woken })
     }
 
@@ -122,19 +129,18 @@ impl Watchers {
             }
             has_room
         });
+        // A client that cannot be served any more finds the reason when it reads for itself.
+        let through = found.ok().and_then(Result::ok).map(|found| found.through);
+        let mut waiting = self.waiting();
+        let count = waiting.ranges.len();
+        keys.retain(|key| waiting.watched.contains(key.as_bytes()));
         keys.sort_unstable();
         let is_changed = |range: &KeyRange| {
             let at = keys.partition_point(|key| key.as_bytes() < &range.start[..]);
             keys.get(at).is_some_and(|key| range.contains(key.as_bytes()))
         };
-        // Whoever cannot be served any more finds the reason when it reads for itself.
-        let through = found.ok().and_then(Result::ok).map(|found| found.through);
-        let mut waiting = self.waiting();
-        let count = waiting.ranges.len();
-        let is_woken = |range: &KeyRange| through.is_none() || is_changed(range);
-        for (_, (_, wake)) in waiting.ranges.extract_if(.., |_, (range, _)| is_woken(range)) {
-            // One that has just gone hears nothing.
-            let _ = wake.send(after);
+        if through.is_none() || !keys.is_empty() {
+            waiting.wake(after, |range| through.is_none() || is_changed(range));
         }
         waiting.through = through.unwrap_or(after);
         let is_quiet = waiting.ranges.len() == count;
@@ -144,6 +150,26 @@ impl Watchers {
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().expect("no panic under the lock")
+    }
+}
+
+impl Waiting {
+    /// Wakes those whose ranges have changed after revision `after`.
+    fn wake(&mut self, after: Revision, is_changed: impl Fn(&KeyRange) -> bool) {
+        let count = self.ranges.len();
+        for (_, (_, wake)) in self.ranges.extract_if(.., |_, (range, _)| is_changed(range)) {
+            // One that has just gone hears nothing.
+            let _ = wake.send(after);
+        }
+        if self.ranges.len() == count {
+            self.forget_left();
+        }
+    }
+
+    /// Takes the ranges that have left out of the watched keys.
+    fn forget_left(&mut self) {
+        self.watched = RangeUnion::default();
+        self.ranges.values().for_each(|(range, _)| self.watched.add(range));
     }
 }
 
