@@ -2,7 +2,7 @@
 """Plants a random sample of mutants of aspen-store and aspen-node, all in one build. Needs cargo-mutants 27.
 
     tests/mutants.py plant [SEED]     changes the sources, builds them, and lists the mutants
-    tests/mutants.py test [FILTER]    runs for each mutant the tests that call its function; FILTER is one of cargo-nextest
+    tests/mutants.py test [FILTER]    runs for each mutant the shortest tests that call its function; FILTER is one of cargo-nextest
     ASPEN_MUTANTS=7 cargo nextest run --workspace     with mutant 7; 7,12 for two at once. Likewise `cargo sim sweep`
     tests/mutants.py remove           takes the mutants out of the sources
 
@@ -27,6 +27,8 @@ SAMPLE = 60
 # Many mutants do not compile.
 DRAWN = 130
 TESTS_AT_ONCE = 12
+# Mutants that pass so many tests are tried together, by hand: all tests for each would take hours.
+TESTS_MAX = 36
 RESULT = re.compile(r"^ +(PASS|FAIL|TIMEOUT|SIG[A-Z]+) \[ *([\d.]+)s\] .* (\S+)$", re.MULTILINE)
 MARK = re.compile(r" // mutant (\w+)$")
 
@@ -119,7 +121,7 @@ def nextest(expression, options=(), **env):
 
 def judge(number, seconds):
     """Returns the first test that fails with a mutant, or `None`. `seconds` has the times of the tests to try."""
-    left = sorted(seconds, key=seconds.get)
+    left = sorted(seconds, key=seconds.get)[:TESTS_MAX]
     # Most mutants fail one of the shortest tests.
     while left:
         names, left = left[:TESTS_AT_ONCE], left[TESTS_AT_ONCE:]
@@ -144,7 +146,7 @@ def test(expression):
     def verdict(line):
         number = line.split()[0]
         tests = {name: seconds[name] for mutant, name in calls if mutant == number and name in seconds}
-        print(f"{line}\n    {judge(number, tests) or f'MISSED by {len(tests)} tests'}", flush=True)
+        print(f"{line}\n    {judge(number, tests) or f'MISSED by {min(len(tests), TESTS_MAX)} of {len(tests)} tests'}", flush=True)
 
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(verdict, (FOLDER / "sample").read_text().splitlines()))

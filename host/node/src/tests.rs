@@ -1,5 +1,6 @@
 //! Claims about the insides of a running node, which no client sees.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -8,7 +9,9 @@ use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::protocol::{ErrorReply, PROTOCOL_VERSION};
 use aspen_core::transaction::{Read, WriteOp};
+use aspen_net::PeerAddr;
 
+use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP};
 use crate::local::NoNetwork;
 use crate::peer::{SnapshotPart, SnapshotPartRequest};
 use crate::protocol::{PROTOCOL_KEY, raise};
@@ -46,21 +49,46 @@ async fn snapshot_that_is_fetched_is_held_until_its_last_part() {
     snapshot(&replica).await;
     assert_eq!(part(&replica, Some(checksum), bytes - 1).await.checksum, checksum);
     assert_ne!(part(&replica, Some(checksum), 0).await.checksum, checksum, "its room is free");
+    replica.outgoing.0.lock().await.as_mut().unwrap().0 -= OUTGOING_KEEP;
+    replica.outgoing.expire();
+    assert!(replica.outgoing.0.lock().await.is_none(), "nobody has fetched it for long");
     drop(replica);
     store.close().await;
+}
+
+fn address(key: &str) -> PeerAddr {
+    format!("{}@127.0.0.1:1", key.repeat(32)).parse().unwrap()
+}
+
+/// Starts node 2 of a cluster, which reaches no other node.
+async fn cut_off_node(folder: &Path) -> Arc<ShardedRaftNode> {
+    let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
+    let log = aspen_store::Log::open(folder.join("log.redb"), identity.store()).unwrap();
+    let (states, timing, clock) = (folder.into(), Timing::default(), Clock::system());
+    let config = NodeConfig { identity, is_alone: false, states, timing, clock };
+    let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
+    ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address("07"))), functions)
+        .await
+        .unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_election_is_repeated_while_nobody_answers() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = cut_off_node(folder.path()).await;
+    let members =
+        [(1, "06"), (2, "07"), (3, "08")].map(|(id, key)| (NodeId::new(id), address(key)));
+    node.initialize(&members).await.unwrap();
+    let raft = node.context().replica(ShardId::SYSTEM).unwrap().raft.clone();
+    let wait = raft.wait(Some(Duration::from_secs(60)));
+    wait.metrics(|metrics| metrics.current_term > 1, "a second election").await.unwrap();
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
     let folder = tempfile::tempdir().unwrap();
-    let address = format!("{}@127.0.0.1:1", "07".repeat(32)).parse().unwrap();
-    let identity = Identity::new(1, NodeId::new(2), 1, address);
-    let log = aspen_store::Log::open(folder.path().join("log.redb"), identity.store()).unwrap();
-    let (states, timing, clock) = (folder.path().into(), Timing::default(), Clock::system());
-    let config = NodeConfig { identity, is_alone: false, states, timing, clock };
-    let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
-    let node = ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address)), functions);
-    let node = node.await.unwrap();
+    let node = cut_off_node(folder.path()).await;
     let context = node.context();
     assert!(context.knows_time(ShardId::SYSTEM) && !context.knows_time(SHARD));
     context.clock().compare(&[context.clock().machine_ms()], 3);
@@ -134,5 +162,20 @@ async fn join_and_new_protocol_version_do_not_pass_each_other() {
         Ok(true)
     };
     assert!(system::update_reading(node, "run", change).await.unwrap().value > 0);
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_has_a_bounded_number_of_budgets() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = crate::open(folder.path()).await.unwrap();
+    let (client, units) = (store.client(), std::num::NonZeroU32::new(100));
+    let set =
+        async |number| client.set_budget(&format!("{number}/*").parse().unwrap(), units).await;
+    for number in 0..BUDGETS_MAX {
+        set(number).await.unwrap();
+    }
+    let refused = set(BUDGETS_MAX).await.unwrap_err().to_string();
+    assert!(refused.contains(&format!("limit is {BUDGETS_MAX}")), "{refused}");
     store.close().await;
 }

@@ -128,3 +128,25 @@ async fn cluster_stale_reads_go_on_without_a_majority() {
     cluster.equal_digests().await;
     cluster.stop().await;
 }
+
+/// Of three nodes the last one takes the lead over, and a leader knows its age by itself. Of five the last one stays a follower.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_follower_knows_its_age_though_nobody_has_read() {
+    let mut cluster = Cluster::with_replicas(5, 1, 5, Timing::default()).await;
+    let client = cluster.client().await;
+    client.put("k", "v").await.unwrap();
+    cluster.equal_digests().await;
+    // The replicas learn in this time that they are fresh, and compare their clocks.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    for (_, metrics) in client.metrics().await {
+        assert_eq!(metrics.unwrap().clock_ahead_ms, 0, "all nodes have this machine's clock");
+    }
+    let leader = cluster.leader().await;
+    for node in [1, 2, 3, 0].map(|after| (leader + after) % 5) {
+        cluster.stop_node(node).await;
+    }
+    let read = client.read(["k"], stale(Duration::from_secs(60))).await.unwrap();
+    assert_eq!(read.records[0].as_ref().unwrap().value.as_bytes(), b"v");
+    client.close().await;
+    cluster.stop().await;
+}

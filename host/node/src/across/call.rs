@@ -124,3 +124,38 @@ fn is_own(call: &Call, conflicts: &[ConflictError]) -> bool {
         }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::{ComponentHash, ComponentRef, Revision, Version};
+    use aspen_core::key::{Key, KeyRange};
+    use aspen_core::transaction::{Actual, Expectation};
+
+    use super::*;
+
+    #[test]
+    fn conflict_is_the_callers_only_if_the_caller_expected_something_of_the_key() {
+        let key = |text| Key::try_from(text).unwrap();
+        let (expected, unchanged_since) = (Expectation::Absent, Revision::default());
+        let reads = vec![
+            Read::Key { key: key("mine"), expected: expected.clone() },
+            Read::Range { range: KeyRange::prefix("ours/"), unchanged_since, shard: None },
+        ];
+        let component = ComponentRef::Hash(ComponentHash::new([0; 32]));
+        let call =
+            Call { key: key("k"), component, function: "f".into(), args: Bytes::new(), reads };
+        let found = ["mine", "ours/1", "read by the function"].map(|text| {
+            let actual = Actual { version: Version::new(1), mod_revision: Revision::new(1) };
+            is_own(
+                &call,
+                &[ConflictError {
+                    key: key(text),
+                    expected: expected.clone(),
+                    actual,
+                    record: None,
+                }],
+            )
+        });
+        assert_eq!(found, [true, true, false]);
+    }
+}

@@ -120,3 +120,20 @@ fn names(request: &Request, prefix: &Pattern) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::ShardId;
+    use aspen_core::transaction::Transact;
+
+    use super::*;
+
+    #[test]
+    fn transaction_that_only_gets_a_key_of_a_prefix_names_the_prefix() {
+        let then = vec![Operation::Get(Key::try_from("shop/1").unwrap())];
+        let command = Command::Transact(Transact { then, ..Transact::default() });
+        let request = Request::Write { shard: ShardId::new(0), request: None, command };
+        let found = ["shop/*", "bank/*"].map(|prefix| names(&request, &prefix.parse().unwrap()));
+        assert_eq!(found, [true, false]);
+    }
+}

@@ -226,5 +226,10 @@ mod tests {
         assert_eq!(access.present(&at(2)), at(3));
         access.set_members(map(3, 4));
         assert_eq!(access.present(&at(2)), at(4));
+        // Of this node's map and the map that a member tells, the newer one counts.
+        access.told(map(5, 6));
+        assert_eq!(access.present(&at(2)), at(6));
+        access.set_members(map(6, 7));
+        assert_eq!(access.present(&at(2)), at(7));
     }
 }

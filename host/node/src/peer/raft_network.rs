@@ -189,3 +189,13 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
 fn snapshot_time(bytes: u64) -> Duration {
     Duration::from_micros(bytes * 1_000_000 / SNAPSHOT_BYTES_PER_SECOND)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_is_sent_at_its_rate() {
+        assert_eq!(snapshot_time(3 * SNAPSHOT_BYTES_PER_SECOND / 2), Duration::from_millis(1_500));
+    }
+}

@@ -22,7 +22,7 @@ impl IncomingSnapshot {
 
 /// The snapshot that another replica fetches from this one, if any, and when it last did.
 #[derive(Default)]
-pub struct OutgoingSnapshot(pub(super) Mutex<Option<(Instant, Snapshot)>>);
+pub struct OutgoingSnapshot(pub(crate) Mutex<Option<(Instant, Snapshot)>>);
 
 impl OutgoingSnapshot {
     /// Lets go of a snapshot that no replica fetched for long. One that is being read is in use.

@@ -117,3 +117,18 @@ pub fn end_of(answer: &Result<Response, ErrorReply>) -> Option<OutcomeKind> {
         Ok(_) => Some(OutcomeKind::Done),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::ShardId;
+    use aspen_core::protocol::Consistency;
+
+    use super::*;
+
+    #[test]
+    fn get_is_counted_as_its_own_kind() {
+        let (keys, reads, consistency) = (vec![], vec![], Consistency::Linearizable);
+        let kind = kind_of(&Request::Get { shard: ShardId::new(0), keys, reads, consistency });
+        assert_eq!(kind, RequestKind::Get);
+    }
+}

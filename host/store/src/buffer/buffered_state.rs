@@ -319,3 +319,18 @@ impl State for BufferedState {
         self
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_keeps_records_that_it_read_up_to_a_bound() {
+        let mut cache = ReadCache::default();
+        let fitting = BATCH_CACHE_BYTES_MAX / (8 + RECORD_OVERHEAD_BYTES);
+        for number in 0..fitting + 10 {
+            cache.keep(&Key::try_from(format!("{number:08}").as_str()).unwrap(), &None);
+        }
+        assert_eq!(cache.records.len(), fitting);
+    }
+}

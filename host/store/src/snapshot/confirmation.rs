@@ -47,3 +47,22 @@ impl Confirmation {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn snapshot_that_waits_is_woken_by_the_first_confirmation_of_its_entry() {
+        let confirmation = Confirmation::default();
+        confirmation.begin();
+        let mut waiting = Box::pin(confirmation.of(5));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        confirmation.confirm(4);
+        assert!(waiting.as_mut().now_or_never().is_none());
+        confirmation.confirm(5);
+        assert!(waiting.now_or_never().is_some());
+    }
+}

@@ -87,7 +87,7 @@ fn storage_damaged_state_is_set_aside_and_rebuilt_from_the_log() {
             let (mut machine, reader) = open_state(dir.path());
             apply(&mut machine, entries()).await.unwrap();
             close_state(machine, reader).await;
-            fs::write(dir.path().join("s0/state.open"), []).unwrap();
+            fs::File::create_new(dir.path().join("s0/state.open")).expect("the stop was clean");
             damage(dir.path(), ruin);
             let (mut machine, reader) = open_state(dir.path());
             assert_eq!(machine.applied_state().await.unwrap().0, None);
