@@ -179,7 +179,7 @@ impl Nodes {
 
     fn activity(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let each = || self.0.iter().map(|node| (of(node), &node.activity));
-        let help = "Time of each flush of a state's memtables to its file.";
+        let help = "Time of each flush of a state's memtables to its file, with the rests of a quiet node.";
         histograms(out, "flush_duration_seconds", help, each().map(|(of, it)| (of, &it.flushes)))?;
         let help = "Time of each copy of a state for a snapshot.";
         let snapshots = each().map(|(of, it)| (of, &it.snapshots));

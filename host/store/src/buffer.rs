@@ -20,3 +20,4 @@ pub use buffered_state::BufferedState;
 pub use flusher::{FileResult, Flusher};
 pub use live_state::{LiveState, Status};
 pub use overlay::OverlayView;
+pub use pace::Hurry;

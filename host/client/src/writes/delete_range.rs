@@ -55,7 +55,9 @@ impl Client {
                 return Err(RequestError::Protocol.into());
             };
             for items in page.items.chunks(STEP_KEYS) {
-                sleep_until(book(next_step).max(rested)).await;
+                if all > 0 {
+                    sleep_until(book(next_step).max(rested)).await;
+                }
                 let keys = items.iter().map(|item| WriteOp::Delete { key: item.key.clone() });
                 let begun = Instant::now();
                 self.must_propose(shard, &Command::Transact(Transact::writes(keys))).await?;

@@ -13,6 +13,7 @@ use openraft::async_runtime::AsyncRuntime;
 use openraft::storage::RaftSnapshotBuilder;
 
 use super::worker_handle::WorkerHandle;
+use crate::buffer::Hurry;
 use crate::error::StoreError;
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
@@ -38,9 +39,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let handle = self.handle()?;
         let shared = handle.shared.clone();
+        // The log grows until the snapshot is made.
+        let hurry = Hurry::begin();
         let copying = shared.copying.lock().await;
         let begun = shared.snapshot_due.begun();
         handle.request(|done| ApplyRequest::Flush { done }).await??;
+        drop(hurry);
         let copy = |shared: &Shared| {
             let (path, begun) = (lock(&shared.live).file.path.clone(), Instant::now());
             let built = shared.snapshots.build(&path)?;

@@ -14,6 +14,7 @@
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rusqlite::InterruptHandle;
@@ -30,6 +31,7 @@ use crate::types::LogId;
 pub struct FileTask {
     file: SqliteState,
     work: FileWork,
+    is_interrupted: Arc<AtomicBool>,
     done: oneshot::Sender<(SqliteState, io::Result<FileResult>)>,
 }
 
@@ -69,6 +71,8 @@ pub struct Flusher {
 struct RunningTask {
     /// Ends work that may as well be done later.
     interrupt: Option<InterruptHandle>,
+    /// Does the same for work that has not begun: SQLite forgets an interrupt while no statement runs.
+    is_interrupted: Arc<AtomicBool>,
     done: oneshot::Receiver<(SqliteState, io::Result<FileResult>)>,
     hurry: Option<Hurry>,
 }
@@ -119,10 +123,17 @@ impl Flusher {
     fn begin(&mut self, work: FileWork, interrupt: Option<InterruptHandle>) {
         let (sender, done) = oneshot::channel();
         self.begun = Instant::now();
-        self.running = Some(RunningTask { interrupt, done, hurry: None });
+        let is_interrupted = Arc::<AtomicBool>::default();
+        self.running = Some(RunningTask {
+            interrupt,
+            is_interrupted: is_interrupted.clone(),
+            done,
+            hurry: None,
+        });
         if let Some(file) = self.file.take() {
             // It cannot be full, for one task runs at a time. If nobody receives, `done` says so.
-            let _: Result<(), _> = self.tasks.try_send(FileTask { file, work, done: sender });
+            let _: Result<(), _> =
+                self.tasks.try_send(FileTask { file, work, is_interrupted, done: sender });
         }
     }
 
@@ -135,8 +146,11 @@ impl Flusher {
 
     /// Ends work early that is no flush: somebody waits for the file.
     pub fn interrupt(&self) {
-        let interrupt = self.running.as_ref().and_then(|running| running.interrupt.as_ref());
-        interrupt.iter().for_each(|interrupt| interrupt.interrupt());
+        if let Some(RunningTask { interrupt: Some(interrupt), is_interrupted, .. }) = &self.running
+        {
+            is_interrupted.store(true, Ordering::Relaxed);
+            interrupt.interrupt();
+        }
     }
 
     /// Waits for the end of the work that runs, for ever if none does. Nothing is lost if the caller gives
@@ -187,9 +201,13 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
 impl FileTask {
     /// Does the work, gives the file back, and returns the writes of a flush.
     pub fn run(self) -> FlushedWrites {
-        let Self { mut file, work, done } = self;
-        file.set_pace(pace());
-        let (file, result, written) = match work {
+        let Self { mut file, work, is_interrupted, done } = self;
+        let mut pace = pace();
+        file.on_progress(move || {
+            pace();
+            is_interrupted.load(Ordering::Relaxed)
+        });
+        let (mut file, result, written) = match work {
             FileWork::Flush(flush) => {
                 let reached = flush.progress.applied;
                 let result = file.write(&flush).map(|()| FileResult::Flushed(reached));
@@ -209,6 +227,8 @@ impl FileTask {
                 (file, removed, FlushedWrites::default())
             }
         };
+        // Apply uses the file too, and never rests.
+        file.on_progress(|| false);
         // Apply may have panicked since.
         let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));
         written

@@ -9,7 +9,8 @@
 //! does not help: the kernel lets a running thread finish its slice. So flushes work in short turns, and rest in between.
 //!
 //! Promises that all such work of a process together takes a small share of one core, and that nothing rests while a [`Hurry`]
-//! exists: a resting flush holds a thread that the hurried one may need. Leaves out when work is hurried (`apply/worker.rs`).
+//! exists: a resting flush holds a thread that the hurried one may need. Leaves out when work is hurried (`apply/worker.rs`,
+//! `apply/snapshot_builder.rs`).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -190,14 +190,10 @@ impl SqliteState {
         self.db.execute("VACUUM INTO ?1", [to.to_string_lossy()]).map(|_| ())
     }
 
-    /// Lets SQLite call `pace` every few rows from now on, in flushes and copies.
-    pub fn set_pace(&mut self, mut pace: impl FnMut() + Send + 'static) {
-        let goes_on = move || {
-            pace();
-            false
-        };
+    /// Lets SQLite call `look` every few rows from now on. The statement ends with an error if `look` returns true.
+    pub fn on_progress(&mut self, look: impl FnMut() -> bool + Send + 'static) {
         // It fails only for a connection that is borrowed from another library.
-        let _: Result<(), _> = self.db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(goes_on));
+        let _: Result<(), _> = self.db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look));
     }
 
     /// Returns a handle that ends a checkpoint or a copy with an error.
