@@ -38,6 +38,8 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let cluster = Cluster::start(folder.path(), 3, SHARDS)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
+    // The first seconds of a cluster are not its usual ones.
+    std::thread::sleep(REST);
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(time);
     small.finish(&runtime)?.print("small writes before");
