@@ -5,8 +5,8 @@
 //! apply    batch      batch      batch   | the next memtable is half full
 //! ```
 //!
-//! A request passes from thread to thread some forty times, and each pass waits while a flush has the core. A lower priority
-//! does not help: the kernel lets a running thread finish its slice. So flushes work in short turns, and rest in between.
+//! A request passes from thread to thread some forty times, and each pass waits while a flush has the core. So flushes work
+//! in short turns, and rest in between. A lower priority could not be taken back when apply needs the flush.
 //!
 //! Promises that all such work of a process together takes a small share of one core, and that nothing rests while a [`Hurry`]
 //! exists: a resting flush holds a thread that the hurried one may need. Leaves out when work is hurried (`apply/worker.rs`,
