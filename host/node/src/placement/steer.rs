@@ -1,9 +1,8 @@
 //! Changing the members of a group towards the members that the placement map wants, as the leader.
 //!
-//! Promises that a member is added only once its node says that it has a replica, that new voters
-//! have nearly all of the log before they vote, and that the leader hands the lead over before it
-//! leaves. Each call takes the next steps and says why not all are taken; `reconcile.rs` calls
-//! again.
+//! Promises that no step follows an old copy of the map, that a member is added only once its node says that it has a replica,
+//! that new voters have nearly all of the log before they vote, and that the leader hands the lead over before it leaves. Each
+//! call takes the next steps and says why not all are taken; `reconcile.rs` calls again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,9 +14,10 @@ use openraft::ChangeMembers;
 use crate::context::NodeContext;
 use crate::limits::HANDOVER_WAIT;
 use crate::peer::PlacementMap;
-use crate::placement::map::update;
+use crate::placement::map::{look_at_map, update};
 use crate::placement::wanted::WantedMembers;
 use crate::replica::Replica;
+use crate::system::caught_up;
 
 /// Takes the next steps towards the wanted members; says why not all are taken.
 pub async fn steer(
@@ -26,6 +26,12 @@ pub async fn steer(
     replica: &Replica,
 ) -> Result<(), String> {
     let wanted = WantedMembers::of(map, replica);
+    // A copy may be older than the group's members: after a crash it begins at an earlier entry, and a node may be cut off.
+    caught_up(node).await.map_err(|error| error.to_string())?;
+    look_at_map(node);
+    if WantedMembers::of(&node.map(), replica) != wanted {
+        return Err("the map was old".into());
+    }
     let (me, members) = (node.id(), replica.members());
     add_learners(map, replica, &wanted, &members).await?;
     let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
@@ -135,4 +141,24 @@ async fn must_have_heard(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn leader_takes_no_step_by_an_old_map() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = crate::open(folder.path()).await.unwrap();
+        store.client().put("k", "v").await.unwrap();
+        let node = store.node().context();
+        let (replica, map) = (node.replica(ShardId::new(0)).unwrap(), node.map());
+        let mut placement = map.placement.clone();
+        placement.shards[0].target.push(NodeId::new(9));
+        let old = PlacementMap { epoch: map.epoch - 1, placement };
+        assert_eq!(steer(node, &old, &replica).await, Err("the map was old".into()));
+        drop(replica);
+        store.close().await;
+    }
 }
