@@ -36,6 +36,7 @@ mod scale;
 mod scan;
 mod shards;
 mod strangers;
+mod table_plots;
 mod transactions;
 
 use std::path::{Path, PathBuf};
@@ -125,6 +126,8 @@ enum Part {
     Idle,
     /// The CPU time that hostile calls get for their fuel; only if asked for.
     Attacks,
+    /// The pictures of the tables of docs/performance.md; only if asked for. Measures nothing.
+    Plots,
 }
 
 fn main() -> ExitCode {
@@ -149,6 +152,12 @@ fn compare_with(base: &Path, options: &Options) -> Result<(), Failure> {
 fn run(options: &Options) -> Result<(), Failure> {
     let wanted = |part| options.only.is_empty() || options.only.contains(&part);
     let time = Duration::from_secs(options.seconds);
+    if options.only.contains(&Part::Plots) {
+        plot::tables()?;
+    }
+    if options.only == [Part::Plots] {
+        return Ok(());
+    }
     if let Some(base) = &options.base {
         return compare_with(base, options);
     }

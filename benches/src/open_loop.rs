@@ -11,8 +11,8 @@ use tokio_real as tokio;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::load;
 use crate::transactions::{self, Zipf};
-use crate::{load, plot};
 
 /// Transfers that are offered in a second.
 const RATES: [u32; 5] = [2_500, 5_000, 10_000, 20_000, 40_000];
@@ -32,7 +32,6 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!(
         "Zipf offered/s    done/s      shed   refused    p50 ms       p95       p99     p99.9"
     );
-    let mut bars = vec![];
     for (exponent, rate) in
         [1.0, 2.0].into_iter().flat_map(|exponent| RATES.map(|rate| (exponent, rate)))
     {
@@ -40,9 +39,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         let figures = runtime.block_on(runtime.spawn(run))??;
         runtime.block_on(transactions::audit(&client))?;
         println!("{exponent:>4.1}{rate:>10}{}", figures.map(|it| format!("{it:>10.0}")).concat());
-        bars.push((format!("Zipf {exponent:.1}, {rate} offered"), figures[0]));
     }
-    plot::bars("open-loop", "transfers done in a second", &bars)?;
     runtime.block_on(client.close());
     cluster.stop()
 }

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use crate::cluster::Cluster;
 use crate::compare::median;
 use crate::failure::Failure;
-use crate::{changes, load, plot};
+use crate::{changes, load};
 
 const TURNS: usize = 3;
 
@@ -56,7 +56,6 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let _etcd = start_etcd(folder.path())?;
     let cluster = Cluster::start(&folder.path().join("aspen"), 3, 1)?;
     let runtime = load::client_runtime()?;
-    let mut bars = vec![];
     for load @ (kind, count, connections) in LOADS {
         let mut figures: [Vec<f64>; 4] = Default::default();
         for _ in 0..TURNS {
@@ -68,14 +67,11 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
             "{kind:<5} {count:>5} over {connections:>3} connections: p50 {:.2}x ({p50:.2}, {its_p50:.2} ms)",
             p50 / its_p50
         );
-        let speed = if kind == "watch" { its_p50 / p50 } else { rate / its_rate };
-        bars.push((format!("{kind}, {count} over {connections} connections"), speed));
         match kind {
             "watch" => println!(),
             _ => println!(", rate {:.2}x ({rate:.0}, {its_rate:.0}/s)", rate / its_rate),
         }
     }
-    plot::bars("etcd", "speed, as a multiple of etcd's", &bars)?;
     cluster.stop()
 }
 

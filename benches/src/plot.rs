@@ -1,6 +1,20 @@
 //! Plots of measurements: SVG that reads on light and dark ground, in `target/plots`.
+//!
+//! The pictures of tables go to `docs/pictures`; `table_plots.rs` draws them.
 
 use crate::failure::Failure;
+use crate::table_plots;
+
+/// Writes the pictures of all tables of `docs/performance.md`.
+pub fn tables() -> Result<(), Failure> {
+    let page = std::fs::read_to_string("docs/performance.md")
+        .map_err(|error| format!("docs/performance.md: {error}"))?;
+    for (path, svg) in table_plots::pictures(&page)? {
+        std::fs::write(format!("docs/{path}"), svg)?;
+        println!("plot: docs/{path}");
+    }
+    Ok(())
+}
 
 /// Writes one panel for each series, side by side. The values of a series are at equal steps up to `end`; all axes begin at 0.
 pub fn write(name: &str, end: &str, series: &[(&str, Vec<f64>)]) -> Result<(), Failure> {

@@ -10,8 +10,8 @@ use tokio_real::runtime::Runtime;
 
 use crate::compare::median;
 use crate::failure::Failure;
+use crate::load;
 use crate::peers::Servers;
-use crate::{load, plot};
 
 const IN_FLIGHT: usize = 1_000;
 const PORT: &str = "16379";
@@ -37,12 +37,12 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         rates.iter_mut().zip(turn).for_each(|(all, rate)| all.push(rate));
     }
     runtime.block_on(store.close());
-    let names = ["Aspen, embedded", "Redis", "Redis, pipelines of 20"].map(String::from);
-    let bars: Vec<_> = names.into_iter().zip(rates.map(median)).collect();
-    for (name, rate) in &bars {
-        println!("{name:<24} Aspen does {:.2}x of {rate:.0}/s", bars[0].1 / rate);
+    let names = ["Aspen, embedded", "Redis", "Redis, pipelines of 20"];
+    let rates = rates.map(median);
+    for (name, rate) in names.into_iter().zip(rates) {
+        println!("{name:<24} Aspen does {:.2}x of {rate:.0}/s", rates[0] / rate);
     }
-    plot::bars("redis", "transfers in a second", &bars)
+    Ok(())
 }
 
 fn start(folder: &Path) -> Result<Servers, Failure> {

@@ -15,6 +15,7 @@ mod edges;
 mod headers;
 mod lengths;
 mod links;
+mod pictures;
 mod weight;
 mod words;
 
