@@ -8,6 +8,7 @@ mod escape;
 mod pattern;
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::{Bound, Range, RangeFrom, RangeFull};
 
 use bytes::Bytes;
@@ -21,9 +22,14 @@ pub use escape::{EscapeError, escape, read_escape, unescape};
 pub use pattern::{Pattern, PatternError};
 
 /// A key: 1 to 1,024 bytes of any value.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "Bytes")]
-pub struct Key(Bytes);
+pub struct Key {
+    /// The first 16 bytes as big-endian numbers, filled with zeros. They decide most comparisons, so a search in a map
+    /// reads the bytes of few keys ("abbreviated keys", PostgreSQL 9.5).
+    head: [u64; 2],
+    bytes: Bytes,
+}
 
 /// The error for bytes of a length that no [`Key`] has.
 #[derive(Clone, Snafu, PartialEq, Eq)]
@@ -39,25 +45,40 @@ impl Key {
     pub fn new(bytes: impl Into<Bytes>) -> Result<Self, KeyError> {
         let bytes = bytes.into();
         ensure!((1..=KEY_BYTES_MAX).contains(&bytes.len()), KeySnafu { bytes: bytes.len() });
-        Ok(Self(bytes))
+        let (mut head, length) = ([0; 16], bytes.len().min(16));
+        head[..length].copy_from_slice(&bytes[..length]);
+        let head = u128::from_be_bytes(head);
+        Ok(Self { head: [(head >> 64) as u64, head as u64], bytes })
     }
 
     /// Returns the first key in order.
     pub fn first() -> Key {
-        Key(Bytes::from_static(&[0]))
+        Key { head: [0; 2], bytes: Bytes::from_static(&[0]) }
     }
 
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 
     /// Returns the next key in order: this key and a zero byte. `None` at the length limit.
     pub fn successor(&self) -> Option<Key> {
-        Key::new([&self.0[..], &[0]].concat()).ok()
+        Key::new([&self.bytes[..], &[0]].concat()).ok()
     }
 }
 
 /// So that a key of an answer can be asked for again.
+impl Serialize for Key {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.bytes.serialize(serializer)
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
+    }
+}
+
 impl AsRef<[u8]> for Key {
     fn as_ref(&self) -> &[u8] {
         self.as_bytes()
@@ -80,14 +101,14 @@ impl TryFrom<&str> for Key {
 
 impl From<Key> for Bytes {
     fn from(key: Key) -> Bytes {
-        key.0
+        key.bytes
     }
 }
 
 /// Prints text as it is, other bytes as `\x00`: see [`escape()`].
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&escape(&self.0))
+        f.write_str(&escape(&self.bytes))
     }
 }
 
@@ -257,7 +278,7 @@ impl fmt::Debug for KeyRange {
 
 impl std::borrow::Borrow<[u8]> for Key {
     fn borrow(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 }
 
@@ -275,6 +296,22 @@ mod tests {
         assert!(Value::new(vec![0; VALUE_BYTES_MAX]).is_ok());
         let error = Value::new(vec![0; VALUE_BYTES_MAX + 1]).unwrap_err();
         assert_eq!(error.to_string(), "value is 1048577 bytes, limit is 1048576");
+    }
+
+    #[test]
+    fn order_of_keys_is_order_of_bytes() {
+        let mut all = vec![];
+        for length in [0, 7, 8, 15, 16, 17] {
+            for (fill, end) in
+                [0, 1, 0xff].into_iter().flat_map(|fill| [(fill, 0), (fill, 1), (fill, 0xff)])
+            {
+                all.push(Key::new([vec![fill; length], vec![end]].concat()).unwrap());
+            }
+        }
+        all.push(Key::first());
+        for (a, b) in all.iter().flat_map(|a| all.iter().map(move |b| (a, b))) {
+            assert_eq!(a.cmp(b), a.as_bytes().cmp(b.as_bytes()), "{a} {b}");
+        }
     }
 
     #[test]

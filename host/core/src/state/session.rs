@@ -38,6 +38,8 @@ struct Session {
     floor: u64,
     bytes: usize,
     outcomes: BTreeMap<u64, Bytes>,
+    /// The outcomes that the owner has not taken. Most are forgotten before that.
+    unstored: BTreeSet<u64>,
 }
 
 /// A session without its outcomes, as it is stored.
@@ -85,7 +87,7 @@ impl Sessions {
         {
             self.close(oldest);
         }
-        let fresh = Session { owner, used: now, floor: 0, bytes: 0, outcomes: BTreeMap::new() };
+        let fresh = Session::new(owner, now, 0);
         let before = self.by_id.insert(session, fresh);
         assert!(before.is_none(), "session {session} opened twice");
         self.by_age.insert((now, session));
@@ -120,11 +122,14 @@ impl Sessions {
         let RequestId { session: id, sequence, acknowledged } = *request;
         let session = self.by_id.get_mut(&id).expect("look() found the session");
         debug_assert!(sequence > session.floor, "look() found it new");
-        self.by_age.remove(&(session.used, id));
-        self.by_age.insert((now, id));
+        if session.used != now {
+            self.by_age.remove(&(session.used, id));
+            self.by_age.insert((now, id));
+        }
         session.used = now;
         session.bytes += outcome.len();
-        session.outcomes.insert(sequence, outcome.clone());
+        session.outcomes.insert(sequence, outcome);
+        session.unstored.insert(sequence);
         // A client that acknowledges numbers it never used must not lift the floor above its own.
         session.forget_to(acknowledged.saturating_sub(1).min(sequence.saturating_sub(1)));
         while session.outcomes.len() > SESSION_WINDOW || session.bytes > SESSION_BYTES_MAX {
@@ -132,7 +137,6 @@ impl Sessions {
             session.forget_to(oldest);
         }
         self.touched.insert(id);
-        self.changes.push(SessionChange::Kept { session: id, sequence, outcome });
     }
 
     /// Returns every session with its kept outcomes by sequence number, in order of ids.
@@ -151,19 +155,24 @@ impl Sessions {
 
     /// Takes the changes since the last time, in an order that can be stored as it is.
     pub fn take_changes(&mut self) -> Vec<SessionChange> {
-        let touched = std::mem::take(&mut self.touched);
         let mut changes = std::mem::take(&mut self.changes);
-        changes.extend(touched.into_iter().filter_map(|id| {
-            let session = self.by_id.get(&id)?;
-            Some(SessionChange::Touched(session.image(id)))
-        }));
+        for id in std::mem::take(&mut self.touched) {
+            let Some(session) = self.by_id.get_mut(&id) else { continue };
+            changes.extend(std::mem::take(&mut session.unstored).into_iter().filter_map(
+                |sequence| {
+                    let outcome = session.outcomes.get(&sequence)?.clone();
+                    Some(SessionChange::Kept { session: id, sequence, outcome })
+                },
+            ));
+            changes.push(SessionChange::Touched(session.image(id)));
+        }
         changes
     }
 
     /// Restores a stored session; its outcomes follow.
     pub fn restore(&mut self, image: SessionImage) {
         let SessionImage { session, owner, used, floor } = image;
-        let fresh = Session { owner, used, floor, bytes: 0, outcomes: BTreeMap::new() };
+        let fresh = Session::new(owner, used, floor);
         self.by_id.insert(session, fresh);
         self.by_age.insert((used, session));
     }
@@ -186,6 +195,17 @@ impl Sessions {
 }
 
 impl Session {
+    fn new(owner: Caller, used: Timestamp, floor: u64) -> Session {
+        Session {
+            owner,
+            used,
+            floor,
+            bytes: 0,
+            outcomes: BTreeMap::new(),
+            unstored: BTreeSet::new(),
+        }
+    }
+
     fn image(&self, session: SessionId) -> SessionImage {
         let Session { owner, used, floor, .. } = *self;
         SessionImage { session, owner, used, floor }
@@ -200,6 +220,7 @@ impl Session {
         while let Some(first) = self.outcomes.first_entry()
             && *first.key() <= floor
         {
+            self.unstored.remove(first.key());
             self.bytes -= first.remove().len();
         }
     }
