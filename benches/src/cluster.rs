@@ -4,6 +4,7 @@
 //! consensus, the log, apply, flush.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -43,9 +44,13 @@ impl Drop for Node {
 }
 
 impl Node {
-    fn start(folder: &Path) -> Result<Node, Failure> {
+    /// With a `filter` the node logs into a file beside its folder.
+    fn start(folder: &Path, filter: Option<&str>) -> Result<Node, Failure> {
         let mut command = Command::new(aspen()?);
         command.arg("node").arg("--data").arg(folder).stdout(Stdio::piped());
+        if let Some(filter) = filter {
+            command.args(["--log", filter]).stderr(File::create(folder.with_extension("log"))?);
+        }
         let mut child = command.spawn()?;
         let mut output = BufReader::new(child.stdout.take().ok_or("no output")?);
         let mut line = String::new();
@@ -61,6 +66,16 @@ impl Node {
 impl Cluster {
     /// Starts `nodes` nodes with `shards` shards in `folder`.
     pub fn start(folder: &Path, nodes: u16, shards: u16) -> Result<Cluster, Failure> {
+        Self::start_logging(folder, nodes, shards, None)
+    }
+
+    /// Does as [`Self::start`]; the events that `filter` names go to [`Self::log`].
+    pub fn start_logging(
+        folder: &Path,
+        nodes: u16,
+        shards: u16,
+        filter: Option<&'static str>,
+    ) -> Result<Cluster, Failure> {
         let maker = Runtime::new()?;
         let made = DevCluster::start(folder, Some(nodes), Some(shards), None, Timing::default());
         let made = maker.block_on(made)?;
@@ -71,7 +86,9 @@ impl Cluster {
         let starts: Vec<_> = (1..=nodes)
             .map(|node| {
                 let folder = cluster.node_folder(node);
-                std::thread::spawn(move || Node::start(&folder).map_err(|error| error.to_string()))
+                std::thread::spawn(move || {
+                    Node::start(&folder, filter).map_err(|error| error.to_string())
+                })
             })
             .collect();
         // All are waited for, so that none is left running if another has failed.
@@ -88,6 +105,11 @@ impl Cluster {
     /// Returns the folder with the ticket.
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    /// Returns the log of a node.
+    pub fn log(&self, node: u16) -> Result<String, Failure> {
+        Ok(std::fs::read_to_string(self.node_folder(node).with_extension("log"))?)
     }
 
     /// Returns the id of a node's process.
@@ -156,7 +178,7 @@ impl Cluster {
     pub fn start_again(&mut self, node: u16) -> Result<(), Failure> {
         let folder = self.node_folder(node);
         let killed = self.nodes.get_mut(usize::from(node) - 1).ok_or("no such node")?;
-        *killed = Node::start(&folder)?;
+        *killed = Node::start(&folder, None)?;
         Ok(())
     }
 

@@ -16,6 +16,7 @@ mod cluster;
 mod compare;
 mod connections;
 mod cpu;
+mod degraded;
 mod dev;
 mod disk;
 mod expiry;
@@ -37,6 +38,7 @@ mod scan;
 mod shards;
 mod strangers;
 mod table_plots;
+mod timeline;
 mod transactions;
 
 use std::path::{Path, PathBuf};
@@ -102,6 +104,10 @@ enum Part {
     Changes,
     /// The time without service after a leader is killed.
     Failover,
+    /// Latencies while a follower is slow, stopped or dead.
+    Degraded,
+    /// The steps of one put, and when each is reached.
+    Timeline,
     /// A backup of 1 GB, its restore, and what the backup takes from others.
     Backup,
     /// The costs of shards, and of transactions across them.
@@ -196,9 +202,7 @@ fn run(options: &Options) -> Result<(), Failure> {
     if wanted(Part::Changes) {
         changes::measure(&bank, time)?;
     }
-    if wanted(Part::Failover) {
-        failover::measure()?;
-    }
+    measure_latencies(&wanted, time)?;
     if wanted(Part::Backup) {
         backup::measure(time)?;
     }
@@ -213,6 +217,17 @@ fn run(options: &Options) -> Result<(), Failure> {
     }
     measure_large(&wanted, time)?;
     if wanted(Part::Idle) { idle(options) } else { Ok(()) }
+}
+
+/// Measures how long single requests take: step by step, and while a node is missing.
+fn measure_latencies(wanted: &dyn Fn(Part) -> bool, time: Duration) -> Result<(), Failure> {
+    if wanted(Part::Timeline) {
+        timeline::measure()?;
+    }
+    if wanted(Part::Degraded) {
+        degraded::measure(time)?;
+    }
+    if wanted(Part::Failover) { failover::measure() } else { Ok(()) }
 }
 
 /// Measures what takes many keys or bytes.

@@ -17,11 +17,12 @@ use crate::{changes, load};
 const TURNS: usize = 3;
 
 /// The loads: their kind, the requests in flight or the watches, and the connections.
-const LOADS: [(&str, usize, usize); 9] = [
+const LOADS: [(&str, usize, usize); 10] = [
     ("put", 1, 1),
     ("put", 256, 1),
     ("put", 1_024, 1),
     ("put", 256, 256),
+    ("put", 1_000, 1_000),
     ("get", 1, 1),
     ("get", 256, 1),
     ("watch", 1, 1),

@@ -46,7 +46,7 @@ struct Simulator {
 impl Simulator {
     fn build() -> Simulator {
         let components = scratch().unwrap();
-        for name in ["bank", "purchases"] {
+        for name in ["bank", "purchases", "echo"] {
             fs::write(components.path().join(name), component(name)).unwrap();
         }
         Simulator { components, share: Share::of_this_run() }
@@ -248,6 +248,11 @@ fn simulation_past_and_marks_agree_with_a_model_that_keeps_everything() {
 }
 
 #[test]
+fn simulation_each_entry_of_a_pack_has_its_own_outcome() {
+    Simulator::build().must_pass(&["--workload packs"], SCENARIO_SEEDS);
+}
+
+#[test]
 fn simulation_finds_every_planted_defect() {
     let simulator = Simulator::build();
     println!("defects ({}):", simulator.share.variable());
@@ -269,6 +274,7 @@ fn conditions(defect: Defect) -> &'static str {
     match defect {
         // A gate matters only to scans over shards, while a shard answers much later than another.
         Defect::OpenGate => "--workload branches --shards 5",
+        Defect::MixedPack => "--workload packs",
         Defect::RunAgain => "--workload schedules",
         Defect::OldComponent => "--workload versions",
         Defect::ShortScan => "--workload numbers",

@@ -230,7 +230,7 @@ impl Nodes {
         gauges(out, "replica_failed", help, failed)?;
         let help = "Raft's term: it rises with each election.";
         gauges(out, "shard_term", help, self.each_replica(|_, replica| replica.term as f64))?;
-        let help = "Entries that the replica has applied.";
+        let help = "Entries that the replica has applied; a pack of requests counts as one.";
         let applied = self.each_replica(|_, replica| replica.applied.get());
         counters(out, "replica_applied_entries", help, applied)?;
         let help = "Commits of the shard that the replica has applied: its revision.";

@@ -2,16 +2,17 @@
 
 use aspen_core::ids::Name;
 use aspen_core::key::{Key, Value};
+use aspen_core::transaction::BuildError;
 use bytes::Bytes;
 
 use crate::error::Invalid;
 
 pub fn to_key(key: impl AsRef<[u8]>) -> Result<Key, Invalid> {
-    Ok(Key::new(Bytes::copy_from_slice(key.as_ref()))?)
+    Ok(Key::new(Bytes::copy_from_slice(key.as_ref())).map_err(BuildError::from)?)
 }
 
 pub fn to_value(value: impl AsRef<[u8]>) -> Result<Value, Invalid> {
-    Ok(Value::new(Bytes::copy_from_slice(value.as_ref()))?)
+    Ok(Value::new(Bytes::copy_from_slice(value.as_ref())).map_err(BuildError::from)?)
 }
 
 pub fn to_name(name: &str) -> Result<Name, Invalid> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aspen_core::function::GuestFault;
 use aspen_core::ids::{Fuel, NameError, Revision, ShardId};
-use aspen_core::key::{Key, KeyError, ValueError};
+use aspen_core::key::Key;
 use aspen_core::protocol::{ErrorReply, TokenError};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{BuildError, ConflictError};
@@ -130,12 +130,9 @@ impl RequestError {
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum Invalid {
-    /// A key outside its limits.
+    /// A key, a value or a transaction outside its limits.
     #[snafu(display("{source}"), context(false))]
-    Key { source: KeyError },
-    /// A value outside its limits.
-    #[snafu(display("{source}"), context(false))]
-    Value { source: ValueError },
+    Limit { source: BuildError },
     /// A text that is no name.
     #[snafu(display("{source}"), context(false))]
     Name { source: NameError },
@@ -152,9 +149,6 @@ pub enum Invalid {
     /// Keys of one transaction that live on different shards.
     #[snafu(display("the keys live on different shards; give them one {{tag}}"))]
     ManyShards,
-    /// A transaction that breaks a limit.
-    #[snafu(display("{source}"), context(false))]
-    Transaction { source: BuildError },
     /// A token of another cluster, or a damaged one.
     #[snafu(display("{source}"), context(false))]
     Token { source: TokenError },

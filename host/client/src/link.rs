@@ -307,7 +307,7 @@ impl Link {
             if pause {
                 let pause = backoff.pause();
                 tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
-                self.refresh(target).await;
+                Box::pin(self.refresh(target)).await;
             }
         }
     }

@@ -51,9 +51,14 @@ pub fn encode<T: Serialize>(message: &T) -> Bytes {
 
 /// Decodes the bytes that [`encode`] wrote; every byte must be used.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let (form, body) = bytes.split_first().context(EmptySnafu)?;
-    ensure!(*form == FORM, FormSnafu { form: *form });
-    let (message, rest) = postcard::take_from_bytes(body).context(MalformedSnafu)?;
+    let (message, rest) = decode_first(bytes)?;
     ensure!(rest.is_empty(), TrailingSnafu { bytes: rest.len() });
     Ok(message)
+}
+
+/// Decodes the first of several messages, and returns the bytes after it.
+pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
+    let (form, body) = bytes.split_first().context(EmptySnafu)?;
+    ensure!(*form == FORM, FormSnafu { form: *form });
+    postcard::take_from_bytes(body).context(MalformedSnafu)
 }

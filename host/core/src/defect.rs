@@ -89,10 +89,12 @@ pub enum Defect {
     SnapshotGap,
     /// A consumer stores its cursor after the effects, in another transaction.
     CursorApart,
+    /// The callers of a pack get each other's outcomes.
+    MixedPack,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 40] = [
+    pub const ALL: [Defect; 41] = [
         Defect::AckBeforeSync,
         Defect::ApplyBeforeCommit,
         Defect::SkipReadValidation,
@@ -133,6 +135,7 @@ impl Defect {
         Defect::PruneEarly,
         Defect::SnapshotGap,
         Defect::CursorApart,
+        Defect::MixedPack,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -178,6 +181,7 @@ impl Defect {
             Defect::PruneEarly => "prune-early",
             Defect::SnapshotGap => "snapshot-gap",
             Defect::CursorApart => "cursor-apart",
+            Defect::MixedPack => "mixed-pack",
         }
     }
 }

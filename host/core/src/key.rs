@@ -66,7 +66,6 @@ impl Key {
     }
 }
 
-/// So that a key of an answer can be asked for again.
 impl Serialize for Key {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.bytes.serialize(serializer)
@@ -79,6 +78,7 @@ impl Hash for Key {
     }
 }
 
+/// So that a key of an answer can be asked for again.
 impl AsRef<[u8]> for Key {
     fn as_ref(&self) -> &[u8] {
         self.as_bytes()

@@ -49,7 +49,8 @@
 //! (the result of an entry), **refusal** (the outcome of a command that is not tried), **entry time**
 //! (the highest stamp so far), **snapshot** (Raft's only), **memtable** (the changes of some batches of
 //! entries, in memory), **immutable memtable** (a full one that waits for its flush), **flush** (writing
-//! memtables to the file), **digest** (chained hash of everything applied), **state hash** (over
+//! memtables to the file), **pack** (entries that share one index of the log), **journal** (the file that
+//! has the latest entries before the log's database has them), **digest** (chained hash of everything applied), **state hash** (over
 //! everything stored), **verification** (the comparison of state hashes of all replicas). An entry is
 //! committed and applied; a transaction commits or aborts; a command is proposed.
 //!

@@ -211,6 +211,9 @@ pub const CHANGE_LOG_PARTS: u64 = 256;
 /// Largest encoded log entry: a transaction or a component, with its frame.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 
+/// Entries of a pack. Their callers are answered together, so a larger pack would keep the first ones waiting.
+pub const PACK_ENTRIES_MAX: usize = 32;
+
 /// Nodes of a cluster: more nodes would only make the placement map and the status harder to read.
 pub const NODES_MAX: usize = 16;
 
@@ -265,6 +268,7 @@ const _: () = assert!(VALUE_BYTES_MAX <= VALUES_BEFORE_BYTES_MAX);
 // With two keys, the one of its call and one that it should not have touched.
 const _: () =
     assert!(SCHEDULES_MAX * (SCHEDULE_ARGS_BYTES_MAX + 2 * KEY_BYTES_MAX + 512) < 7 << 20);
+const _: () = assert!(PACK_ENTRIES_MAX <= u8::MAX as usize, "a pack counts in one byte");
 const _: () = assert!(VALS_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX <= TXN_BYTES_MAX);
 const _: () = assert!(SESSION_BYTES_MAX > RESULTS_BYTES_MAX + TXN_OPS_MAX * 64);

@@ -3,6 +3,7 @@
 //! All of them go through the codec of this crate. Golden vectors in `tests/codec` pin their bytes.
 
 mod command;
+mod pack;
 mod outcome;
 mod request;
 mod response;
@@ -21,6 +22,7 @@ pub use info::{
 };
 pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use outcome::{Outcome, OutcomeKind};
+pub use pack::{entry_count, pack, unpack};
 pub use page::{ChangesPage, Item, Page};
 pub use request::{
     At, ChangesFrom, ChangesRequest, Consistency, PROTOCOL_VERSION, Query, Request, ScanRequest,

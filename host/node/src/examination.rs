@@ -6,9 +6,8 @@
 use std::ops::Range;
 use std::path::Path;
 
-use aspen_core::codec::decode;
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::Entry;
+use aspen_core::protocol::unpack;
 use aspen_store::{ReplicaFiles, ShardLog, StoreError, examine};
 use openraft::{EntryPayload, RaftLogReader};
 use snafu::ResultExt;
@@ -99,7 +98,7 @@ async fn read_log(shard: ShardId, log: &mut ShardLog, entries: Range<u64>) -> Re
         }
         for entry in read {
             if let EntryPayload::Normal(proposal) = &entry.payload {
-                let known = decode::<Entry>(&proposal.0);
+                let known = unpack(&proposal.0);
                 known.map_err(|error| {
                     let index = entry.log_id.index;
                     format!("entry {index} of {shard} is of another version of Aspen ({error}): start that one")

@@ -5,6 +5,7 @@
 //! DIR/node.key      the secret key, 64 hex digits, mode 0600
 //! DIR/lock          held while a process uses the folder
 //! DIR/log.redb      the Raft log of all shards
+//! DIR/log.journal   its latest entries; gone after a clean stop
 //! DIR/system/       state and snapshots of the system group, which holds the placement map
 //! DIR/shard-N/      the same of one shard
 //! DIR/modules/      compiled functions; may be deleted
@@ -197,7 +198,7 @@ impl Folder {
         let states =
             (0..shards).map(ShardId::new).chain([ShardId::SYSTEM]).map(|shard| self.shard(shard));
         // The identity last: until then the folder counts as half restored.
-        let files = ["log.redb", "node.json"].map(|name| self.path.join(name));
+        let files = ["log.redb", "log.journal", "node.json"].map(|name| self.path.join(name));
         states.chain(files).filter(|path| path.exists()).try_for_each(|path| {
             let removed = if path.is_dir() {
                 std::fs::remove_dir_all(&path)

@@ -9,6 +9,9 @@ use std::time::Duration;
 /// MiB.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
+/// Bytes of a pack of several entries. A larger entry is alone: its bytes cost more than its place in the log.
+pub const PACK_BYTES_MAX: usize = 64 << 10;
+
 /// Entries in one Raft message.
 pub const APPEND_ENTRIES_MAX: u64 = 1024;
 
@@ -306,10 +309,10 @@ pub const PROBE_WAIT: Duration = Duration::from_secs(2);
 /// The time for which a node that shall get a replica waits for the placement map that says so.
 pub const HOST_WAIT: Duration = Duration::from_secs(2);
 
-/// Entries between two snapshots.
+/// Entries between two snapshots; a pack counts as one.
 pub const SNAPSHOT_EVERY: u64 = 100_000;
 
-/// Entries kept behind a snapshot, so that a node which was away for a moment needs no snapshot.
+/// Entries or packs kept behind a snapshot, so that a node which was away for a moment needs no snapshot.
 pub const LOG_KEEP: u64 = 20_000;
 
 /// Bytes of the logs of all shards of a node together, besides half of the size of its states: the 8 shards

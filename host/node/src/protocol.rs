@@ -5,6 +5,7 @@
 //! | 1 | all that came before versions were counted |
 //! | 2 | quotas, `sign` and `join:KEY`, principals in calls, `aspen:function@0.1.1` |
 //! | 3 | paused schedules, budgets of prefixes; a joining node tells its version |
+//! | 4 | packs: several entries at one index of the log |
 //!
 //! Promises that no node is sent an entry or an access list that its program cannot read. A new cluster has the version of
 //! its founder. An older cluster keeps its version until a client first asks for something newer, so until then its nodes
@@ -28,6 +29,15 @@ pub const PROTOCOL_KEY: &str = "protocol";
 
 /// The version from which on functions can ask for the principal.
 pub const PRINCIPALS: u32 = 2;
+
+/// The version from which on a leader packs entries. `aspen cluster upgrade` asks for it.
+pub const PACKS: u32 = 4;
+
+/// Returns true if this node has learnt that the cluster has packs. Reads nothing, so every write can ask;
+/// `periodic/rates.rs` reads.
+pub fn has_packs(node: &NodeContext) -> bool {
+    node.protocol().load(Ordering::Relaxed) >= PACKS
+}
 
 /// Returns true if this node knows that the cluster has this version, or a later one.
 pub fn has(node: &NodeContext, version: u32) -> bool {
@@ -58,6 +68,7 @@ pub async fn check(node: &NodeContext, request: &Request) -> Result<(), ErrorRep
         }
         Request::Write { command: Command::SetQuota { .. }, .. } => 2,
         Request::Write { command: Command::Unpause, .. } | Request::SetBudget { .. } => 3,
+        Request::SwitchProfile { .. } => PACKS,
         _ => 1,
     };
     require(node, version).await

@@ -74,10 +74,11 @@ pub enum ReplayError {
     NotOurs { shard: ShardId, index: u64 },
 }
 
-/// Runs entry `index` of `shard` again, from the folder of a node that does not run. Takes the time
+/// Runs entry `index` of `shard` again, from the folder of a node that does not run; a pack has a report for each of
+/// its entries. Takes the time
 /// of all entries since the snapshot, and as much room in the system's folder for temporary files
 /// as the shard's state.
-pub fn replay(data: &Path, shard: ShardId, index: u64) -> Result<ReplayReport, ReplayError> {
+pub fn replay(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayReport>, ReplayError> {
     thread::scope(|scope| {
         // Functions need the stack that they have in apply.
         let thread = thread::Builder::new().stack_size(APPLY_STACK_BYTES);
@@ -87,7 +88,7 @@ pub fn replay(data: &Path, shard: ShardId, index: u64) -> Result<ReplayReport, R
     })
 }
 
-fn replay_here(data: &Path, shard: ShardId, index: u64) -> Result<ReplayReport, ReplayError> {
+fn replay_here(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayReport>, ReplayError> {
     let folder = Folder::open_existing(data).context(ReplayFolderSnafu)?;
     let identity = folder.identity().context(ReplayFolderSnafu)?;
     let from = folder.shard(shard);
@@ -121,7 +122,7 @@ fn run(
     mut log: ShardLog,
     shard: ShardId,
     index: u64,
-) -> Result<ReplayReport, ReplayError> {
+) -> Result<Vec<ReplayReport>, ReplayError> {
     let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
     let (first, end) = (after(replay.applied()), after(log.last()));
     // The log is deleted only up to a snapshot: otherwise that snapshot is damaged.
@@ -135,12 +136,16 @@ fn run(
         let entries = block_on(log.try_get_log_entries(next..upto));
         for entry in entries.context(ReplayIoSnafu { what: "read the log" })? {
             let is_wanted = entry.log_id.index == index;
-            functions.take();
-            let applied = replay.apply(&functions, entry);
-            let applied = applied.context(ReplayIoSnafu { what: "apply an entry" })?;
+            let mut all = vec![];
+            let each = |entry, applied| all.push((entry, applied, functions.take()));
+            let applied = replay.apply(&functions, entry, each);
+            applied.context(ReplayIoSnafu { what: "apply an entry" })?;
             if is_wanted {
-                let (entry, applied) = applied.context(NotOursSnafu { shard, index })?;
-                return replayed(entry, applied, functions.take());
+                ensure!(!all.is_empty(), NotOursSnafu { shard, index });
+                return all
+                    .into_iter()
+                    .map(|(entry, applied, call)| replayed(entry, applied, call))
+                    .collect();
             }
         }
         next = upto;

@@ -12,9 +12,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use aspen_core::codec::decode;
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::protocol::{Entry, ReplicaStatus};
+use aspen_core::protocol::{ReplicaStatus, unpack};
 use aspen_store::{RaftEntry, ShardLog};
 use openraft::{EntryPayload, RaftLogReader};
 use snafu::{ResultExt, ensure};
@@ -122,7 +121,7 @@ async fn log_end(mut log: ShardLog, shard: ShardId) -> io::Result<LogEnd> {
         upto.saturating_sub(LOOK_BACK).max(log.purged().map_or(0, |purged| purged.index + 1));
     let entries = log.try_get_log_entries(from..upto).await?;
     let stamp = |entry: &RaftEntry| match &entry.payload {
-        EntryPayload::Normal(proposal) => Some(decode::<Entry>(&proposal.0).ok()?.stamp),
+        EntryPayload::Normal(proposal) => unpack(&proposal.0).ok()?.iter().map(|it| it.stamp).max(),
         _ => None,
     };
     let time = entries.iter().filter_map(stamp).max();

@@ -6,7 +6,7 @@
 //! the simulation (`--cfg madsim`: no threads, simulated time).
 //!
 //! One redb file holds the log of all shards, keyed (shard, index), written by one thread with group
-//! commit. One SQLite database per shard (WAL, `synchronous=NORMAL`) holds the state; Raft can rebuild
+//! commit; a small journal in front of it takes the fsync of appends. One SQLite database per shard (WAL, `synchronous=NORMAL`) holds the state; Raft can rebuild
 //! the database. Snapshots are whole SQLite files made by a reader, with SHA-256, sent in chunks on a
 //! stream of their own. The log does not wait for large files: they are synced while they are written.
 //!
@@ -20,7 +20,7 @@
 //! - `types`: the types that openraft is told to use
 //! - `error`: errors of the disk, each with its remedy
 //! - `files`: changes of files that survive a power cut
-//! - `log`: the Raft log in redb, and its one writer
+//! - `log`: the Raft log in redb, its journal, and its one writer
 //! - `memtable`: sorted writes in memory
 //! - `state`: the file of a shard's state in SQLite
 //! - `buffer`: memtables over the file, and the flush to the file
@@ -87,5 +87,5 @@ pub use runtime::sim_cost;
 pub use runtime::{Pool, Runtime, Worker};
 pub use snapshot::{Snapshot, SnapshotFile, SnapshotInbox, SnapshotReceiver};
 pub use types::{
-    EncodedOutcome, LogId, Proposal, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    EncodedOutcomes, LogId, Proposal, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

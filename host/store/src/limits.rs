@@ -56,6 +56,16 @@ pub const FILE_LOOK_INSTRUCTIONS: i32 = 200;
 /// The bound is felt only when the disk is behind; then appends wait in openraft.
 pub const LOG_REQUESTS_MAX: usize = 1024;
 
+/// Bytes of the journal, a part of its form. redb takes the records when they fill the file: 128 lone entries, or some 2,000
+/// small ones, for which appends wait a few milliseconds.
+pub const JOURNAL_BYTES: usize = 512 << 10;
+
+/// The unit of the journal's file, a part of its form: the largest sector of common disks.
+pub const JOURNAL_BLOCK_BYTES: usize = 4 << 10;
+
+/// Bytes of waiting entries above which they go to redb at once: writing them twice would cost more than a commit.
+pub const JOURNAL_RECORD_BYTES_MAX: usize = JOURNAL_BYTES / 2;
+
 /// redb's own cache of pages. Each shard caches its recent entries, so this cache serves the writer.
 pub const LOG_PAGE_CACHE_BYTES: usize = 8 << 20;
 
@@ -99,9 +109,9 @@ pub const LOG_COPY_REST_MAX: u64 = 1 << 20;
 /// copied. Then the copy is given up.
 pub const LOG_COPY_PASSES_MAX: u32 = 16;
 
-/// Transactions of the log from one that stores each shard's last committed entry to the next. A start
+/// Writes of the log, at least, from one that stores each shard's last committed entry to the next. A start
 /// applies up to the stored entry at once, and the rest when a leader says that it is committed.
-/// Nothing else depends on this number. The entry is stored only once the log holds it, so that a start
+/// The system group does not wait so long (`log/request.rs`). The entry is stored only once the log holds it, so that a start
 /// never looks for missing entries.
 pub const LOG_COMMITTED_INTERVAL: u32 = 16;
 
@@ -117,7 +127,7 @@ pub const APPLY_REQUEST_ENTRIES_MAX: usize = 512;
 /// Bytes of entries that the apply worker gets with one request, for the same reason.
 pub const APPLY_REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// Entries of one batch: they become visible, and are answered, together. Clients go on while apply does
+/// Entries that end a batch; no pack is divided. They become visible, and are answered, together. Clients go on while apply does
 /// the next batch, so new entries wait when apply is done with all.
 pub const APPLY_BATCH_ENTRIES_MAX: usize = 32;
 

@@ -54,22 +54,24 @@ impl Replay {
         self.state.applied()
     }
 
-    /// Applies the next entry. Returns the decoded entry and its result, unless Raft made the entry.
+    /// Applies the next entry. Calls `each` after each entry of Aspen in it, with the result.
     pub fn apply(
         &mut self,
         functions: &dyn Functions,
         entry: RaftEntry,
-    ) -> io::Result<Option<(aspen_core::protocol::Entry, AppliedEntry)>> {
+        mut each: impl FnMut(aspen_core::protocol::Entry, AppliedEntry),
+    ) -> io::Result<()> {
         self.state.begin();
         let (shard, router) = (self.owner.shard, self.router);
-        let applied = apply_entry(&mut self.state, functions, shard, router, entry);
-        let applied = applied.map_err(|fault| io::Error::other(chain(&fault)))?;
+        let each = |_: &BufferedState, entry, applied| each(entry, applied);
+        let applied = apply_entry(&mut self.state, functions, shard, router, entry, each);
+        applied.map_err(|fault| io::Error::other(chain(&fault)))?;
         self.state.commit().map_err(|fault| io::Error::other(chain(&fault)))?;
         if self.state.unwritten_bytes() >= MEMTABLE_BYTES_MAX {
             let flush = self.state.flush();
             self.file.write(&flush).map_err(|error| io::Error::other(chain(&error)))?;
             lock(&self.live).end_flush(flush.progress.applied);
         }
-        Ok(applied)
+        Ok(())
     }
 }

@@ -9,7 +9,7 @@ mod request;
 mod shared;
 mod verifications;
 
-pub use call_recorder::{CallObserver, CallOrigin};
+pub use call_recorder::{CallObserver, CallOrigin, CallRecorder};
 pub use read_transaction::ReadTransaction;
 pub use request::{ApplyRequest, EntryReply, HeldInspection, Inspection};
 pub use shared::Shared;

@@ -1,12 +1,13 @@
 //! The types that openraft is told to use, and short names for the types that openraft makes of them.
 //!
-//! A proposal is opaque here: the bytes of an [`aspen_core::protocol::Entry`], which apply decodes once.
+//! A proposal is opaque here: the bytes of an [`aspen_core::protocol::Entry`] or of a pack, which apply decodes once.
 //! Leaves out the form of these types on disk and on the wire: see `log/entry_codec.rs`.
 
 use std::fmt;
 
+use aspen_core::protocol::entry_count;
 use bytes::Bytes;
-use openraft::alias;
+use openraft::{EntryPayload, alias};
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::Runtime;
@@ -15,13 +16,13 @@ openraft::declare_raft_types!(
     /// Aspen's choice of types for openraft.
     pub TypeConfig:
         D = Proposal,
-        R = EncodedOutcome,
+        R = EncodedOutcomes,
         NodeId = u64,
         Node = openraft::impls::BasicNode,
         AsyncRuntime = Runtime,
 );
 
-/// The content of a log entry: an [`aspen_core::protocol::Entry`] as [`aspen_core::codec::encode`] writes it.
+/// The content of a log entry: one or more of [`aspen_core::protocol::Entry`], as [`aspen_core::protocol::pack`] writes them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 
@@ -37,9 +38,9 @@ impl fmt::Debug for Proposal {
     }
 }
 
-/// The result of applying an entry: an encoded [`aspen_core::protocol::Outcome`]; empty for entries that Raft made.
+/// The result of applying an entry: an encoded [`aspen_core::protocol::Outcome`] for each entry of the proposal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EncodedOutcome(pub Bytes);
+pub struct EncodedOutcomes(pub Vec<Bytes>);
 
 /// A vote of a shard's group.
 pub type Vote = alias::VoteOf<TypeConfig>;
@@ -51,3 +52,11 @@ pub type RaftEntry = alias::EntryOf<TypeConfig>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// The members, and the entry that set them.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+
+/// Returns the number of entries that an entry of Raft counts for: those of its pack, else one.
+pub fn weight(entry: &RaftEntry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => entry_count(&proposal.0),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 1,
+    }
+}

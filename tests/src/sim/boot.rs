@@ -64,7 +64,8 @@ impl Boot {
         let functions = Arc::new(WasmFunctions::new(options).expect("the engine starts"));
         functions.planted().leak_clock(self.leaks_clock.load(Ordering::Relaxed));
         functions.planted().make_newer(self.is_newer.load(Ordering::Relaxed));
-        let log = Log::with_backend(self.disk.attach(), identity.store()).map_err(text)?;
+        let [file, journal] = self.disk.attach();
+        let log = Log::with_backend(file, journal, identity.store()).map_err(text)?;
         let (states, clock) = (self.states.clone(), self.clock.clone());
         let config = NodeConfig { identity, is_alone: false, states, timing: self.timing, clock };
         let sockets: Arc<dyn Transport> = transport.clone();

@@ -1,4 +1,4 @@
-//! The disk under a simulated node's log. It outlives the node and loses all writes that were not synced.
+//! The disk under a simulated node's log and journal. It outlives the node and loses all writes that were not synced.
 //!
 //! Promises what a real disk does and no more: what a sync covered stays; of the rest, at a power
 //! failure, each sector of 512 bytes is kept or lost by chance, so writes are lost, torn and
@@ -29,11 +29,17 @@ pub struct SimDisk {
 }
 
 #[derive(Debug, Default)]
-struct Image {
+struct File {
     durable: Vec<u8>,
     /// The bytes that a reader sees: the durable ones with all changes since.
     view: Vec<u8>,
     unsynced: Vec<Change>,
+}
+
+#[derive(Debug, Default)]
+struct Image {
+    /// The log and its journal. A sync of one leaves the other as it is.
+    files: [File; 2],
     /// Counts power failures: a node that was started before the last one gets nothing any more.
     failures: u64,
     cut: Option<Cut>,
@@ -70,10 +76,11 @@ struct Cut {
     machine: NodeId,
 }
 
-/// The disk as one start of a node sees it.
+/// A file as one start of a node sees it.
 #[derive(Debug)]
 pub struct Attachment {
     disk: SimDisk,
+    file: usize,
     failures: u64,
 }
 
@@ -83,10 +90,10 @@ impl SimDisk {
         SimDisk { image: Arc::default(), power_lost: Arc::default(), capacity }
     }
 
-    /// Gives the disk to a node that starts.
-    pub fn attach(&self) -> Attachment {
+    /// Gives the files of the log and of the journal to a node that starts.
+    pub fn attach(&self) -> [Attachment; 2] {
         let failures = self.image().failures;
-        Attachment { disk: self.clone(), failures }
+        [0, 1].map(|file| Attachment { disk: self.clone(), file, failures })
     }
 
     /// Lets the power of `machine` fail after this many more operations, at the latest after
@@ -111,14 +118,15 @@ impl SimDisk {
         self.image().trouble = trouble;
     }
 
-    /// Changes one bit in each of some sectors; nobody may use the disk.
+    /// Changes one bit in each of some sectors of each file; nobody may use the disk.
     pub fn rot(&self, sectors: u32) {
-        let mut image = self.image();
-        for _ in 0..sectors {
-            let bit = rand::rng().random_range(0..image.durable.len() * 8);
-            image.durable[bit / 8] ^= 1 << (bit % 8);
+        for file in self.image().files.iter_mut().filter(|file| !file.durable.is_empty()) {
+            for _ in 0..sectors {
+                let bit = rand::rng().random_range(0..file.durable.len() * 8);
+                file.durable[bit / 8] ^= 1 << (bit % 8);
+            }
+            file.view = file.durable.clone();
         }
-        image.view = image.durable.clone();
     }
 
     /// A new disk in place of the old one.
@@ -129,35 +137,15 @@ impl SimDisk {
 
     /// Takes the bytes that a reader sees of another disk; nobody may use this one.
     pub fn copy_from(&self, other: &SimDisk) {
-        let (mut image, bytes) = (self.image(), other.image().view.clone());
-        (image.durable, image.view) = (bytes.clone(), bytes);
+        for (file, of_other) in self.image().files.iter_mut().zip(&other.image().files) {
+            (file.durable, file.view) = (of_other.view.clone(), of_other.view.clone());
+        }
     }
 
     /// Sets the durable bytes to those that are left after the failure; returns the sectors kept and lost.
     pub fn settle(&self) -> (u32, u32) {
-        let mut image = self.image();
-        let (mut kept, mut lost) = (0, 0);
-        let mut platters = std::mem::take(&mut image.durable);
-        for change in std::mem::take(&mut image.unsynced) {
-            match change {
-                Change::Length(bytes) if rand::rng().random_bool(0.5) => platters.resize(bytes, 0),
-                Change::Length(_) => {}
-                Change::Bytes(offset, bytes) => {
-                    for (sector, bytes) in bytes.chunks(SECTOR_BYTES).enumerate() {
-                        match rand::rng().random_bool(0.5) {
-                            true => {
-                                write(&mut platters, offset + sector * SECTOR_BYTES, bytes);
-                                kept += 1;
-                            }
-                            false => lost += 1,
-                        }
-                    }
-                }
-            }
-        }
-        image.view = platters.clone();
-        image.durable = platters;
-        (kept, lost)
+        let [log, journal] = self.image().files.each_mut().map(File::settle);
+        (log.0 + journal.0, log.1 + journal.1)
     }
 
     fn image(&self) -> MutexGuard<'_, Image> {
@@ -186,6 +174,33 @@ impl Image {
         self.failures += 1;
         Some(machine)
     }
+}
+
+impl File {
+    fn settle(&mut self) -> (u32, u32) {
+        let (mut kept, mut lost) = (0, 0);
+        let mut platters = std::mem::take(&mut self.durable);
+        for change in std::mem::take(&mut self.unsynced) {
+            match change {
+                Change::Length(bytes) if rand::rng().random_bool(0.5) => platters.resize(bytes, 0),
+                Change::Length(_) => {}
+                Change::Bytes(offset, bytes) => {
+                    for (sector, bytes) in bytes.chunks(SECTOR_BYTES).enumerate() {
+                        match rand::rng().random_bool(0.5) {
+                            true => {
+                                write(&mut platters, offset + sector * SECTOR_BYTES, bytes);
+                                kept += 1;
+                            }
+                            false => lost += 1,
+                        }
+                    }
+                }
+            }
+        }
+        self.view = platters.clone();
+        self.durable = platters;
+        (kept, lost)
+    }
 
     fn change(&mut self, change: Change) {
         match &change {
@@ -208,14 +223,14 @@ impl Image {
 
 impl Attachment {
     /// An operation that can be the node's last.
-    fn mutate(&self, operation: impl FnOnce(&mut Image)) -> io::Result<()> {
+    fn mutate(&self, operation: impl FnOnce(&mut File)) -> io::Result<()> {
         let lost = self.read(|image| {
             let lost = image.take_operation();
             match (lost, image.trouble) {
                 (Some(machine), _) => Ok(Some(machine)),
                 (None, Some(trouble)) => Err(io::Error::from(trouble)),
                 (None, None) => {
-                    operation(image);
+                    operation(&mut image.files[self.file]);
                     Ok(None)
                 }
             }
@@ -241,14 +256,15 @@ fn no_power() -> io::Error {
 
 impl redb::StorageBackend for Attachment {
     fn len(&self) -> io::Result<u64> {
-        self.read(|image| image.view.len() as u64)
+        self.read(|image| image.files[self.file].view.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let offset = offset as usize;
         let range = offset..offset + out.len();
         let copy = |bytes: &[u8]| out.copy_from_slice(bytes);
-        let found = Attachment::read(self, |image| image.view.get(range).map(copy))?;
+        let found =
+            Attachment::read(self, |image| image.files[self.file].view.get(range).map(copy))?;
         found.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
@@ -256,14 +272,14 @@ impl redb::StorageBackend for Attachment {
         if bytes > self.disk.capacity as u64 {
             return Err(Trouble::Full.into());
         }
-        self.mutate(|image| image.change(Change::Length(bytes as usize)))
+        self.mutate(|file| file.change(Change::Length(bytes as usize)))
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.mutate(|image| image.change(Change::Bytes(offset as usize, bytes.to_vec())))
+        self.mutate(|file| file.change(Change::Bytes(offset as usize, bytes.to_vec())))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.mutate(Image::sync)
+        self.mutate(File::sync)
     }
 }

@@ -1,7 +1,7 @@
 //! The kinds of work that clients of a run do.
 //!
 //! The order of the kinds is a part of a seed's meaning: the plan picks from [`Workload::ALL`] in that
-//! order, but for the last seven, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
+//! order, but for the last eight, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
 
 /// A kind of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,11 +46,13 @@ pub enum Workload {
     Moments,
     /// A hundred clients with one key between them count.
     Crowd,
+    /// One client sends writes, conflicts and a call that panics at the same moment.
+    Packs,
 }
 
 impl Workload {
     /// All of them.
-    pub const ALL: [Workload; 20] = [
+    pub const ALL: [Workload; 21] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -71,5 +73,6 @@ impl Workload {
         Workload::Restores,
         Workload::Moments,
         Workload::Crowd,
+        Workload::Packs,
     ];
 }

@@ -15,6 +15,7 @@ mod leases;
 mod lists;
 mod moments;
 mod numbers;
+mod packs;
 mod quotas;
 mod restores;
 mod schedules;
@@ -39,6 +40,7 @@ impl Workload {
             Workload::Schedules => schedules::prepare(client, site).await,
             Workload::Versions => versions::prepare(client, site).await,
             Workload::Quotas => quotas::prepare(client).await,
+            Workload::Packs => packs::prepare(client, site).await,
             _ => {}
         }
     }
@@ -63,6 +65,7 @@ impl Workload {
             Workload::Restores => restores::start(site),
             Workload::Moments => moments::start(site),
             Workload::Crowd => crowd::start(site),
+            Workload::Packs => packs::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

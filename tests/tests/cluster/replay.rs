@@ -55,7 +55,7 @@ async fn replay_tells_what_a_call_did_on_every_node_and_changes_no_file() {
             Err(ReplayError::NotOurs { .. }) => None,
             replayed => Some(replayed.unwrap()),
         });
-        let ours: Vec<ReplayReport> = ours.collect();
+        let ours: Vec<ReplayReport> = ours.flatten().collect();
         let is_write =
             |replayed: &&ReplayReport| matches!(replayed.entry.command, Command::Transact(_));
         assert!(ours.iter().find(is_write).unwrap().call.is_none());
@@ -123,13 +123,41 @@ async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
     client.close().await;
     cluster.stop_node(0).await;
     let data = cluster.folder(0);
-    let replayed = replay(&data, SHARD, last.get()).unwrap();
+    let replayed = replay(&data, SHARD, last.get()).unwrap().remove(0);
     let (_, did, _) = replayed.call.unwrap();
     let versions: Vec<u64> = did.reads.iter().map(|(_, version)| version.get()).collect();
     assert_eq!(versions, [done, done], "each transfer before it wrote both");
     let gone = replay(&data, SHARD, 10).unwrap_err();
     let text = gone.to_string();
     assert!(text.contains("entry 10 of s0 cannot be run again: the log has"), "{text}");
+    cluster.start_node(0).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replay_of_a_pack_tells_each_call_with_its_own_reads() {
+    let mut cluster = Cluster::with_shards(1, 1, Timing::default()).await;
+    let client = cluster.client().await;
+    client.upload("bank", component("bank")).await.unwrap();
+    for name in ["ada", "ben"] {
+        let args = [Val::from(name), 1_000_000_000u64.into()];
+        client.call("bank", "open", "account/ada", &args).await.unwrap();
+    }
+    // Until the leader has learnt that the cluster has packs, and that the function is cheap.
+    let indexes = loop {
+        let before = last(&cluster).get();
+        futures::future::try_join_all((0..200).map(|_| transfer(&client, 1))).await.unwrap();
+        if last(&cluster).get() < before + 200 {
+            break before + 1..=last(&cluster).get();
+        }
+    };
+    client.close().await;
+    cluster.stop_node(0).await;
+    let data = cluster.folder(0);
+    let mut all = indexes.map(|index| replay(&data, SHARD, index).unwrap());
+    let pack = all.find(|reports| reports.len() > 1).unwrap();
+    let read = |report: &ReplayReport| report.call.as_ref().unwrap().1.reads[0].1.get();
+    assert!(pack.windows(2).all(|pair| read(&pair[0]) + 1 == read(&pair[1])), "{pack:?}");
     cluster.start_node(0).await;
     cluster.stop().await;
 }

@@ -44,7 +44,7 @@ use crate::access;
 
 /// The memory that one value may ask for in addition to its own bytes: serde reserves at most 1 MiB ahead
 /// for a list of announced length, and lists nest four deep. A list that grows is copied a few times.
-const ASKED_BYTES_MAX: usize = 8 << 20;
+pub const ASKED_BYTES_MAX: usize = 8 << 20;
 
 const SHARD: ShardId = ShardId::new(1);
 
@@ -156,7 +156,7 @@ fn request_id() -> RequestId {
     RequestId { session: SessionId::new(1), sequence: 2, acknowledged: 1 }
 }
 
-fn entries() -> Vec<Entry> {
+pub fn entries() -> Vec<Entry> {
     let (stamp, caller, request) = (Timestamp::new(300), Caller::LOCAL, Some(request_id()));
     let entry = |command| Entry { stamp, seed: 5, caller, request, command };
     commands().into_iter().map(entry).collect()

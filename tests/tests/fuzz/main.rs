@@ -8,6 +8,7 @@ mod access;
 mod codec;
 mod components;
 mod frames;
+mod packs;
 mod texts;
 
 #[global_allocator]

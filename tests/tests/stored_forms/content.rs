@@ -183,3 +183,16 @@ pub async fn write_tail(store: &Store) {
         client.write(pair(n, 1)).await.unwrap();
     }
 }
+
+/// Writes at the same moment, until some of the writes share a pack.
+pub async fn write_pack(store: &Store) {
+    let (last, tag) =
+        (|| store.node.shard_status(store.shards()[0]).unwrap().last.get(), &tags()[0]);
+    until("a pack", async || {
+        let before = last();
+        let puts = (0..8).map(|n| store.client.put(format!("{tag}packed/{n}"), "together"));
+        futures::future::try_join_all(puts).await.unwrap();
+        last() < before + 8
+    })
+    .await;
+}

@@ -30,7 +30,7 @@ use aspen_tests::lone_node::{NO_SNAPSHOTS, Store};
 use maker::Kind;
 
 /// The set of forms that this build writes: the folder that `UPDATE_FOLDERS` makes anew.
-const FORMS: u32 = 5;
+const FORMS: u32 = 6;
 
 fn golden() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden")
@@ -85,5 +85,18 @@ async fn stored_forms_golden_folders_open_and_go_on() {
             onward::tells_changes(&opened, !set.ends_with("folder-1"), &what).await;
             onward::goes_on(opened, dir.path(), kind).await;
         }
+    }
+}
+
+/// The newest killed folder has a journal, and a pack in it.
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_forms_killed_folders_pass_the_doctor() {
+    for set in sets() {
+        let (dir, mut problems) = (tempfile::tempdir().unwrap(), vec![]);
+        unpack(&set, Kind::Killed, dir.path());
+        let examined =
+            aspen_node::examine_folder(dir.path(), |_, found| problems.extend(found.problems));
+        examined.await.unwrap();
+        assert_eq!(problems, [""; 0], "{}", set.display());
     }
 }

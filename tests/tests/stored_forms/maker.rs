@@ -91,10 +91,12 @@ pub async fn make(set: &Path) {
     let store = Store::open(path, BASE + MINUTE, NO_SNAPSHOTS).await;
     content::write_tail(&store).await;
     tokio::time::sleep(QUIET).await;
+    content::write_pack(&store).await;
     let said = reading::digests(&store);
     let killed = files_at_rest(path).await;
     store.close().await;
     assert!(killed.contains_key("shard-0/state.open"), "it was not stopped");
+    assert!(killed["log.journal"].windows(8).any(|bytes| bytes == b"together"), "it has the pack");
     let tail = format!("SELECT count(*) FROM kv WHERE key = CAST('{}tail/0' AS BLOB)", tags()[0]);
     assert_eq!(count(&killed, 0, &tail), 0, "the last writes are in the log alone");
     write(set, Kind::Killed, &killed, &said).await;

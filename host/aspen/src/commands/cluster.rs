@@ -57,7 +57,7 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Let functions run with the newest profile that all nodes know, once all nodes run a new version of
+    /// Begin with the newest profile of functions and the newest protocol, once all nodes run a new version of
     /// Aspen; after that no node can go back to the old version.
     Upgrade {
         /// Use this profile instead.
@@ -153,7 +153,9 @@ async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> R
     };
     client.switch_profile(profile).await?;
     let is_new = present[..] != [profile];
-    let text = format!("functions run with {profile} {}", if is_new { "now" } else { "already" });
+    let when = if is_new { "now" } else { "already" };
+    let text =
+        format!("functions run with {profile} {when}; no node can go back to an older version");
     tell(as_json, &text, &json!({ "profile": profile.get(), "new": is_new }))
 }
 

@@ -21,12 +21,12 @@ pub struct Replay {
     /// The shard's number, as `logs` prints it: s3.
     #[arg(value_parser = shard_number)]
     pub shard: u16,
-    /// The entry's index, as `logs` prints it.
+    /// The entry's index, as `logs` prints it. Requests that came at the same moment share one, and all are shown.
     pub index: u64,
     /// The folder of a node that does not run, or a copy of it; the folder is not changed.
     #[arg(long)]
     pub data: PathBuf,
-    /// Print as JSON.
+    /// Print as JSON, a line for each request.
     #[arg(long)]
     pub json: bool,
 }
@@ -44,10 +44,10 @@ pub fn run(options: &Replay) -> Result<(), Failure> {
     }
     let replayed = aspen_node::replay(data, shard, index);
     let replayed = replayed.map_err(|error| Failure::Refused { message: error.to_string() })?;
-    match options.json {
-        true => say(&replayed_json(&replayed, shard, index).to_string()),
-        false => say_replayed(&replayed, shard, index),
-    }
+    replayed.iter().try_for_each(|replayed| match options.json {
+        true => say(&replayed_json(replayed, shard, index).to_string()),
+        false => say_replayed(replayed, shard, index),
+    })
 }
 
 fn say_replayed(replayed: &ReplayReport, shard: ShardId, index: u64) -> Result<(), Failure> {

@@ -36,14 +36,17 @@ async fn process_cluster_of_an_earlier_build_is_upgraded_under_load() {
         }
         // What a node of the earlier build would not keep to does not begin before all nodes are new.
         for newer in [
-            ["access", "role", "release", "sign:shop"],
-            ["quota", "q/*", "--keys", "9"],
-            ["access", "budget", "q/*", "9"],
+            &["access", "role", "release", "sign:shop"][..],
+            &["quota", "q/*", "--keys", "9"],
+            &["access", "budget", "q/*", "9"],
+            &["cluster", "upgrade"],
         ] {
-            let done = nodes.command(new, &newer);
+            let done = nodes.command(new, newer);
             assert_eq!(done.status.success(), step == steps.len(), "{done:?}");
         }
     }
+    // With packs.
+    load.acknowledged(5 * ACKNOWLEDGED).await;
     let history = load.finish().await;
     nodes.must_be_equal().await;
     let report = must_be_good(env!("CARGO_TARGET_TMPDIR"), "upgraded", &history);

@@ -117,7 +117,9 @@ impl Client {
             return Ok(session.clone());
         }
         let request = Request::Write { shard, request: None, command: Command::OpenSession };
-        let Outcome::SessionOpened { session } = outcome(self.ask(shard, &request).await?)? else {
+        let Outcome::SessionOpened { session } =
+            outcome(Box::pin(self.ask(shard, &request)).await?)?
+        else {
             return ProtocolSnafu.fail();
         };
         let session = Session::new(session);

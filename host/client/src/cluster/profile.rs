@@ -53,7 +53,7 @@ impl Client {
     /// Lets functions run with another profile, shard by shard. A shard refuses if a node with a replica
     /// does not say that it can run the profile. Shards that were switched before stay switched; the same
     /// request again switches the rest. From then on no node can go back to a program that does not know
-    /// the profile.
+    /// the profile. The cluster also takes the newest version of the protocol, for which all nodes must answer.
     pub async fn switch_profile(&self, profile: ProfileId) -> Result<(), RequestError> {
         let switched = self.on_each_shard(|shard| async move {
             match self.ask(shard, &Request::SwitchProfile { shard, profile }).await? {

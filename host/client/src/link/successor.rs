@@ -57,9 +57,15 @@ impl Link {
 
     /// Returns once another node than `leader` leads `shard`.
     async fn succeeded(&self, shard: ShardId, leader: &PeerAddr) {
-        let packets = || self.transport.packets_from(leader, Purpose::Client);
-        let mut heard = Instant::now();
+        let begun = Instant::now();
         sleep(LOOK_AFTER).await;
+        // Boxed: large, and rarely needed.
+        Box::pin(self.look_for_successor(shard, leader, begun)).await;
+    }
+
+    /// Does as [`Self::succeeded`], without a first pause. `heard` is the last time at which the leader counted as alive.
+    async fn look_for_successor(&self, shard: ShardId, leader: &PeerAddr, mut heard: Instant) {
+        let packets = || self.transport.packets_from(leader, Purpose::Client);
         let (mut before, mut backoff) = (packets(), Backoff::new(LOOK_EVERY, ASK_PAUSE_MAX));
         loop {
             let now = packets();

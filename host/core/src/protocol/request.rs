@@ -18,7 +18,7 @@ use crate::protocol::command::Command;
 use crate::transaction::{Read, Transact};
 
 /// The newest version of the protocol that this program knows. `aspen-node` lists the versions.
-pub const PROTOCOL_VERSION: u32 = 3;
+pub const PROTOCOL_VERSION: u32 = 4;
 
 /// A request to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -150,8 +150,9 @@ impl Link {
         calls.last_id += 1;
         let id = calls.last_id;
         calls.waiting.insert(id, WaitingCall { reply: sender, sent: false });
+        let is_alone = calls.waiting.len() == 1;
         drop(calls);
-        self.outbox.push(Frame { id, kind: FrameKind::Request, body }, room);
+        self.outbox.push(Frame { id, kind: FrameKind::Request, body }, room, is_alone);
         Ok(Call { link: self, id, reply, is_settled: false })
     }
 

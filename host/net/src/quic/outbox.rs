@@ -8,7 +8,10 @@
 
 use std::{
     mem,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use iroh::endpoint::SendStream;
@@ -34,6 +37,8 @@ pub(super) struct QueuedFrame {
 pub(super) struct Outbox {
     queue: Mutex<Vec<QueuedFrame>>,
     filled: Notify,
+    /// As of the last frame: see [`Self::push`].
+    is_alone: AtomicBool,
     room: Arc<Semaphore>,
 }
 
@@ -49,7 +54,12 @@ pub(super) enum WriteEnd {
 impl Outbox {
     pub fn new() -> Self {
         let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
-        Self { queue: Mutex::default(), filled: Notify::new(), room }
+        Self {
+            queue: Mutex::default(),
+            filled: Notify::new(),
+            is_alone: AtomicBool::default(),
+            room,
+        }
     }
 
     /// Waits for room for a body of `bytes`; `None` once the outbox is closed.
@@ -57,8 +67,9 @@ impl Outbox {
         self.room.clone().acquire_many_owned(share(bytes)).await.ok()
     }
 
-    /// Queues a frame.
-    pub fn push(&self, frame: Frame, room: OwnedSemaphorePermit) {
+    /// Queues a frame. `is_alone`: the stream has no other request in flight, so the writer need not wait for more frames.
+    pub fn push(&self, frame: Frame, room: OwnedSemaphorePermit, is_alone: bool) {
+        self.is_alone.store(is_alone, Ordering::Relaxed);
         let mut queue = lock(&self.queue);
         queue.push(QueuedFrame { frame, room });
         let is_first = queue.len() == 1;
@@ -84,7 +95,9 @@ impl Outbox {
             self.filled.notified().await;
             // The scheduler runs the task that was woken last first: without a step back the writer
             // would leave with one frame while a hundred tasks are about to push theirs.
-            yield_now().await;
+            if !self.is_alone.load(Ordering::Relaxed) {
+                yield_now().await;
+            }
         }
     }
 

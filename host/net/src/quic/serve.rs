@@ -151,7 +151,8 @@ async fn answer(
         Err(_) => failure(NoReplyCause::HandlerFailed),
     };
     if let Some(room) = stream_state.outbox.room(body.len()).await {
-        stream_state.outbox.push(Frame { id, kind, body }, room);
+        let is_alone = stream_state.places.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
+        stream_state.outbox.push(Frame { id, kind, body }, room, is_alone);
     }
     drop(place);
 }

@@ -107,6 +107,9 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         let answer = self
             .ask(Purpose::Raft, PeerMessage::Append(request), least.max(option.hard_ttl()))
             .await?;
+        if whole > 0 {
+            tracing::trace!(target: "aspen::timeline", "a follower has answered");
+        }
         Ok(match answer {
             AppendEntriesResponse::Success if partial => {
                 AppendEntriesResponse::PartialSuccess(last)

@@ -1,4 +1,4 @@
-//! Noting how far each replica has applied, and ending views that are over.
+//! Noting how far each replica has applied, ending views that are over, and learning that the cluster has packs.
 //!
 //! Promises a clock that waits for no shard, for a view may keep a shard from applying.
 
@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::context::NodeContext;
 use crate::limits::RATE_EVERY;
+use crate::protocol;
 
 /// Looks at every replica each [`RATE_EVERY`], until the node is gone.
 pub async fn note_rates(node: Weak<NodeContext>) {
@@ -16,8 +17,8 @@ pub async fn note_rates(node: Weak<NodeContext>) {
         let Some(node) = node.upgrade() else { return };
         for replica in node.replicas() {
             replica.views.expire();
-            let applied = replica.reader.status().applied;
-            replica.rate.note(Instant::now(), applied.map_or(0, |log_id| log_id.index));
+            replica.rate.note(Instant::now(), replica.reader.applied_entries());
         }
+        protocol::has(&node, protocol::PACKS);
     }
 }

@@ -11,6 +11,7 @@ use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 use crate::peer::LeaderReply;
 
 /// The reason why a replica did not do something that only a working leader can do.
+#[derive(Clone)]
 pub enum ReplicaError {
     /// Another replica leads, or none. Nothing was proposed.
     NotLeader(Option<(NodeId, String)>),

@@ -6,11 +6,15 @@
 use std::sync::Mutex;
 
 use aspen_core::ids::ShardId;
-use aspen_store::{Raft, ShardLog, StateReader};
+use aspen_store::{Raft, ShardLog, StateReader, TypeConfig};
+use openraft::raft::linearizable_read::Linearizer;
 use tokio::time::Instant;
 
+use super::error::ReplicaError;
 use super::open_views::OpenViews;
+use super::packs::Packs;
 use super::rate::Rate;
+use super::read_rounds::ReadRounds;
 use super::snapshot_slots::{IncomingSnapshot, OutgoingSnapshot};
 use super::watchers::Watchers;
 use crate::clock::ShardClock;
@@ -35,6 +39,8 @@ pub struct Replica {
     pub(super) served: Mutex<Option<Instant>>,
     /// Held while the end of a gap without service is proposed.
     pub(super) resuming: tokio::sync::Mutex<()>,
+    pub(super) read_rounds: ReadRounds<Result<Linearizer<TypeConfig>, ReplicaError>>,
+    pub(super) packs: Packs,
     pub(super) clock: ShardClock,
     /// A disagreement that is not this replica's fault for certain.
     pub(super) warning: Mutex<Option<String>>,
@@ -70,6 +76,8 @@ impl Replica {
             heard,
             served,
             resuming,
+            read_rounds: ReadRounds::default(),
+            packs: Packs::default(),
             clock,
             warning,
             rate,

@@ -6,13 +6,11 @@
 use aspen_core::codec::encode;
 use aspen_core::ids::{Caller, LogIndex, RequestId, Timestamp};
 use aspen_core::protocol::{Command, Entry};
-use aspen_store::Proposal;
 use bytes::Bytes;
-use openraft::errors::{ClientWriteError, RaftError};
 
-use crate::limits::WRITE_WAIT;
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
+use crate::replica::raft_write::raft_write;
 
 impl Replica {
     /// Returns the time of an entry that is made now.
@@ -52,16 +50,13 @@ impl Replica {
     /// As [`Self::propose`], with the entry's place in the log.
     pub async fn propose_at(&self, entry: Bytes) -> Result<(LogIndex, Bytes), ReplicaError> {
         self.resume().await?;
-        let written = self.raft.client_write(Proposal(entry));
-        match tokio::time::timeout(WRITE_WAIT, written).await {
-            Ok(Ok(response)) => Ok((LogIndex::new(response.log_id.index), response.data.0)),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                Err(forward.into())
-            }
-            Ok(Err(RaftError::APIError(_))) | Err(_) => Err(ReplicaError::Unknown),
-            // The entry may have been proposed before the replica stopped: others can still commit
-            // it.
-            Ok(Err(RaftError::Fatal(_))) => Err(ReplicaError::Unknown),
-        }
+        let (index, mut outcomes) = Box::pin(raft_write(&self.raft, entry)).await?;
+        Ok((index, outcomes.pop().ok_or(ReplicaError::Unknown)?))
+    }
+
+    /// As [`Self::propose`], in one pack with the entries that wait at this moment. All members must know packs.
+    pub async fn propose_packed(&self, entry: Bytes) -> Result<Bytes, ReplicaError> {
+        self.resume().await?;
+        self.packs.propose(&self.raft, entry).await
     }
 }

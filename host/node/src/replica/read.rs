@@ -23,18 +23,17 @@ impl Replica {
     /// Waits until a read of the state is as fresh as `consistency` asks.
     pub async fn ready(&self, consistency: Consistency) -> Result<(), ReplicaError> {
         let begun = Instant::now();
-        // Of 3 kB, which would be in the future of every request, and moved about with it.
-        let ready = Box::pin(async {
+        let ready = async {
             match consistency {
                 Consistency::Linearizable => self.linearize().await?,
                 Consistency::Stale { max_age_ms } if self.is_fresh(begun, max_age_ms) => {
                     return Ok(());
                 }
-                Consistency::Stale { .. } => self.catch_up().await?,
+                Consistency::Stale { .. } => Box::pin(self.catch_up()).await?,
             }
             self.set_fresh(begun);
             Ok(())
-        });
+        };
         let ready = tokio::time::timeout(READ_WAIT, ready).await;
         let ready = ready.unwrap_or(Err(ReplicaError::NoMajority));
         self.unless_failed(match (ready, consistency) {
@@ -101,7 +100,11 @@ impl Replica {
         {
             return Ok(());
         }
-        let ready = self.linearizer().await?.await_ready(&self.raft).await;
+        let linearizer = self.read_rounds.share(|| self.linearizer()).await?;
+        if linearizer.applied() >= Some(linearizer.read_log_id().log_id()) {
+            return Ok(());
+        }
+        let ready = Box::pin(linearizer.await_ready(&self.raft)).await;
         ready.map(|_| ()).map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))
     }
 

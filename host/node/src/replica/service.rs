@@ -38,6 +38,11 @@ impl Replica {
         if self.gap().is_none() {
             return Ok(());
         }
+        Box::pin(self.end_gap()).await
+    }
+
+    /// Does the work of [`Self::resume`]. Boxed there: large, and rarely needed.
+    async fn end_gap(&self) -> Result<(), ReplicaError> {
         let _one = self.resuming.lock().await;
         if self.gap().is_none() {
             return Ok(());

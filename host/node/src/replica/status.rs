@@ -39,7 +39,7 @@ impl Replica {
             warning: self.warning.lock().expect("no panic while the lock is held").clone(),
             replicas,
             bytes: self.reader.bytes(),
-            rate: self.rate.per_second(Instant::now(), applied),
+            rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
             receiving: self.incoming.progress(),
             profile: state.header.profile,
         }

@@ -23,6 +23,7 @@ use crate::context::{NodeContext, led};
 use crate::functions::{check_staged, compile_everywhere};
 use crate::limits::LOCKED_WAIT;
 use crate::peer::ComponentSource;
+use crate::protocol::has_packs;
 use crate::replica::{Replica, ReplicaError};
 use crate::requests::query::check_tags;
 use crate::requests::slow::{Waits, note};
@@ -44,7 +45,13 @@ pub async fn write(
         return Err(ErrorReply::Invalid { reason });
     }
     let caller = Caller::new(*from.as_bytes());
-    let checked = check_upload(node, &replica, caller, &command).await;
+    // Boxed: large, and rarely needed.
+    let checked = match command {
+        Command::Upload(_) | Command::FinishUpload { .. } => {
+            Box::pin(check_upload(node, &replica, caller, &command)).await
+        }
+        _ => Ok(None),
+    };
     note(&mut waits.checks, &mut since);
     if let Some(refusal) = checked? {
         return Ok(Response::Outcome(encode(&Outcome::Refused(refusal))));
@@ -63,7 +70,8 @@ pub async fn write(
         return Err(ErrorReply::Invalid { reason });
     }
     note(&mut waits.checks, &mut since);
-    let until = since + LOCKED_WAIT;
+    let (until, has_packs) = (since + LOCKED_WAIT, has_packs(node));
+    tracing::trace!(target: "aspen::timeline", "proposes");
     loop {
         let pass = match &written.command {
             Command::Call(call) => {
@@ -73,10 +81,11 @@ pub async fn write(
         };
         note(&mut waits.turn, &mut since);
         let outcome = match pass? {
-            None => replica.propose(entry.clone()).await,
-            Some(pass) => propose_inside(&replica, entry.clone(), pass).await,
+            None => propose(&replica, entry.clone(), has_packs).await,
+            Some(pass) => propose_inside(&replica, entry.clone(), has_packs, pass).await,
         };
         note(&mut waits.log, &mut since);
+        tracing::trace!(target: "aspen::timeline", "has the outcome");
         let outcome = outcome?;
         let Some(by) = locked_by(&outcome) else { return Ok(Response::Outcome(outcome)) };
         let freed = Box::pin(wait_for(node, &replica, by, until)).await;
@@ -111,15 +120,23 @@ async fn check_upload(
     }
 }
 
+async fn propose(replica: &Replica, entry: Bytes, has_packs: bool) -> Result<Bytes, ReplicaError> {
+    match has_packs {
+        true => replica.propose_packed(entry).await,
+        false => replica.propose(entry).await,
+    }
+}
+
 /// Proposes a heavy call. The call is over when its outcome is known, even if its client has gone.
 async fn propose_inside(
     replica: &Arc<Replica>,
     entry: Bytes,
+    has_packs: bool,
     pass: Pass,
 ) -> Result<Bytes, ReplicaError> {
     let replica = replica.clone();
     let proposed = tokio::spawn(async move {
-        let outcome = replica.propose(entry).await;
+        let outcome = propose(&replica, entry, has_packs).await;
         drop(pass);
         outcome
     });

@@ -4,12 +4,13 @@
 //! state which an entry asks to verify is the one after this very entry.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use aspen_core::apply::AppliedEntry;
 use aspen_core::function::CallReport;
-use aspen_core::ids::LogIndex;
-use aspen_core::protocol::Command;
+use aspen_core::ids::{LogIndex, Timestamp};
+use aspen_core::protocol::{Command, Entry};
 use aspen_core::state::State;
 use aspen_core::two_phase::{Decide, FunctionRun};
 use aspen_core::view::HostError;
@@ -18,11 +19,12 @@ use tokio::sync::mpsc;
 
 use super::entry::apply_entry;
 use super::worker::ApplyWorker;
+use crate::buffer::BufferedState;
 use crate::error::chain;
 use crate::limits::APPLY_BATCH_ENTRIES_MAX;
-use crate::replica::{CallOrigin, EntryReply};
+use crate::replica::{CallOrigin, CallRecorder, EntryReply};
 use crate::sync::lock;
-use crate::types::{EncodedOutcome, LogId, RaftEntry, TypeConfig};
+use crate::types::{EncodedOutcomes, LogId, RaftEntry, TypeConfig, weight};
 
 impl ApplyWorker {
     /// Applies entries; the replies of each batch go to `replies`.
@@ -32,8 +34,10 @@ impl ApplyWorker {
         replies: mpsc::UnboundedSender<Vec<EntryReply>>,
     ) -> io::Result<()> {
         let mut entries = entries.into_iter();
+        tracing::trace!(target: "aspen::timeline", "apply begins");
         while entries.len() > 0 {
-            let applied = self.apply_batch(entries.by_ref().take(APPLY_BATCH_ENTRIES_MAX));
+            let applied = self.apply_batch(&mut entries);
+            tracing::trace!(target: "aspen::timeline", "applied");
             let batch = applied.map_err(|(log_id, fault)| self.stopped(log_id, &fault))?;
             if !batch.is_empty() {
                 // Raft may be stopping: then nobody is told, as if the replica had stopped before.
@@ -51,17 +55,21 @@ impl ApplyWorker {
         io::Error::other(format!("{shard} entry {at}, state {path}: {}", chain(fault)))
     }
 
+    /// Applies the next entries as one batch.
     fn apply_batch(
         &mut self,
-        batch: impl Iterator<Item = EntryResponder<TypeConfig>>,
+        entries: &mut impl Iterator<Item = EntryResponder<TypeConfig>>,
     ) -> Result<Vec<EntryReply>, (Option<LogId>, HostError)> {
         self.state.begin();
         let mut replies = Vec::with_capacity(APPLY_BATCH_ENTRIES_MAX);
-        let mut last = None;
-        for (entry, responder) in batch {
+        let (mut last, mut count) = (None, 0);
+        while count < APPLY_BATCH_ENTRIES_MAX
+            && let Some((entry, responder)) = entries.next()
+        {
             last = Some(entry.log_id);
-            let (outcome, verify) = self.apply_one(entry).map_err(|fault| (last, fault))?;
-            replies.extend(responder.map(|responder| (responder, outcome)));
+            count += weight(&entry);
+            let (outcomes, verify) = self.apply_one(entry).map_err(|fault| (last, fault))?;
+            replies.extend(responder.map(|responder| (responder, outcomes)));
             if let Some(index) = verify {
                 self.verify(index).map_err(|fault| (last, fault))?;
             }
@@ -80,58 +88,63 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Applies an entry. Returns its outcome, and its index if the entry asks for the hash of the state.
+    /// Applies an entry. Returns its outcomes, and its index if the entry asks for the hash of the state.
     fn apply_one(
         &mut self,
         entry: RaftEntry,
-    ) -> Result<(EncodedOutcome, Option<LogIndex>), HostError> {
-        let (index, begun) = (LogIndex::new(entry.log_id.index), Instant::now());
-        let (functions, shard) = (&*self.functions, self.shared.owner.shard);
-        let applied = apply_entry(&mut self.state, functions, shard, self.router, entry)?;
-        let Some((entry, AppliedEntry { outcome, called })) = applied else {
-            return Ok((EncodedOutcome::default(), None));
+    ) -> Result<(EncodedOutcomes, Option<LogIndex>), HostError> {
+        let (index, mut begun) = (LogIndex::new(entry.log_id.index), Instant::now());
+        let (shard, calls) = (self.shared.owner.shard, &self.shared.calls);
+        let (mut outcomes, mut verify) = (Vec::with_capacity(weight(&entry)), None);
+        let each = |state: &BufferedState, entry: Entry, AppliedEntry { outcome, called }| {
+            if let Some(id) = entry.request {
+                tracing::debug!(target: "aspen::request", %id, %shard, entry = index.get(), "applied");
+            }
+            if matches!(entry.command, Command::Verify) {
+                verify = Some(index);
+            }
+            let now = Instant::now();
+            record_call(calls, now - begun, (index, state.header().clock), entry, called);
+            outcomes.push(outcome);
+            begun = now;
         };
-        if let Some(id) = entry.request {
-            tracing::debug!(target: "aspen::request", %id, %shard, entry = index.get(), "applied");
-        }
-        let verify = matches!(entry.command, Command::Verify).then_some(index);
-        self.record_call(begun.elapsed(), index, entry, called);
-        Ok((EncodedOutcome(outcome), verify))
+        apply_entry(&mut self.state, &*self.functions, shard, self.router, entry, each)?;
+        self.shared.packed.fetch_add(outcomes.len().saturating_sub(1) as u64, Ordering::Relaxed);
+        Ok((EncodedOutcomes(outcomes), verify))
     }
+}
 
-    /// Records the call that an entry made, if it made one.
-    fn record_call(
-        &self,
-        took: Duration,
-        index: LogIndex,
-        entry: aspen_core::protocol::Entry,
-        called: Option<CallReport>,
-    ) {
-        let (scheduled, called) = match called {
-            Some(mut called) => (called.scheduled.take(), Some(called)),
-            None => (None, None),
-        };
-        let (calls, time) = (&self.shared.calls, self.state.header().clock);
-        let request = entry.request;
-        let at = |caller| CallOrigin { index, time, caller, request };
-        match (scheduled, entry.command) {
-            (Some(scheduled), _) => {
-                let (call, caller) = *scheduled;
-                calls.applied(took, at(caller), call, called);
-            }
-            (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),
-            (
-                None,
-                Command::Decide(Decide {
-                    answer: aspen_core::two_phase::CommitReply::Function(ran),
-                    ..
-                }),
-            ) => {
-                let FunctionRun { named, function, micros, .. } = *ran;
-                let took = Duration::from_micros(micros);
-                calls.note(took, at(entry.caller), (named, function), called);
-            }
-            _ => {}
+/// Records the call that an entry made at an index and a time, if it made one.
+fn record_call(
+    calls: &CallRecorder,
+    took: Duration,
+    (index, time): (LogIndex, Timestamp),
+    entry: Entry,
+    called: Option<CallReport>,
+) {
+    let (scheduled, called) = match called {
+        Some(mut called) => (called.scheduled.take(), Some(called)),
+        None => (None, None),
+    };
+    let request = entry.request;
+    let at = |caller| CallOrigin { index, time, caller, request };
+    match (scheduled, entry.command) {
+        (Some(scheduled), _) => {
+            let (call, caller) = *scheduled;
+            calls.applied(took, at(caller), call, called);
         }
+        (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),
+        (
+            None,
+            Command::Decide(Decide {
+                answer: aspen_core::two_phase::CommitReply::Function(ran),
+                ..
+            }),
+        ) => {
+            let FunctionRun { named, function, micros, .. } = *ran;
+            let took = Duration::from_micros(micros);
+            calls.note(took, at(entry.caller), (named, function), called);
+        }
+        _ => {}
     }
 }

@@ -33,7 +33,7 @@ use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Pool;
 use crate::snapshot::{Snapshot, SnapshotFile, Snapshots};
 use crate::state::{Owner, StateFileError};
-use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, weight};
 
 /// One replica of one shard, as openraft runs it.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -146,13 +146,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some(first) = entries.try_next().await? {
-            let mut bytes = cost(&first.0);
+            let (mut bytes, mut count) = (cost(&first.0), weight(&first.0));
             let mut ready = vec![first];
-            while ready.len() < APPLY_REQUEST_ENTRIES_MAX
+            while count < APPLY_REQUEST_ENTRIES_MAX
                 && bytes < APPLY_REQUEST_BYTES_MAX
                 && let Some(Some(next)) = entries.try_next().now_or_never().transpose()?
             {
                 bytes += cost(&next.0);
+                count += weight(&next.0);
                 ready.push(next);
             }
             let (sender, mut replies) = mpsc::unbounded_channel();

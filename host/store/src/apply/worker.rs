@@ -85,7 +85,10 @@ impl ApplyWorker {
                     self.flush_ends().await;
                 }
                 #[cfg(madsim)]
-                crate::runtime::sim_cost::apply(entries.len()).await;
+                crate::runtime::sim_cost::apply(
+                    entries.iter().map(|it| crate::types::weight(&it.0)).sum(),
+                )
+                .await;
                 (self.guarded(|worker| worker.apply(entries, replies)), done)
             }
             ApplyRequest::Install { snapshot, done } => {

@@ -115,17 +115,15 @@ impl BufferedState {
         self.below = lock(&self.live).memtables();
     }
 
-    /// Notes that `log_id` is applied, with the members that the entry set, if any, and the length of its
-    /// kept outcome.
-    pub fn advance(
-        &mut self,
-        log_id: LogId,
-        membership: Option<StoredMembership>,
-        outcome_bytes: usize,
-    ) {
+    /// Counts an outcome of this length, which a session may keep.
+    pub fn count_outcome(&mut self, bytes: usize) {
+        self.unwritten_bytes += bytes + RECORD_OVERHEAD_BYTES;
+    }
+
+    /// Notes that `log_id` is applied, with the members that the entry set, if any.
+    pub fn advance(&mut self, log_id: LogId, membership: Option<StoredMembership>) {
         self.progress.applied = Some(log_id);
         self.digests.push((log_id.index, self.progress.header.digest));
-        self.unwritten_bytes += outcome_bytes + RECORD_OVERHEAD_BYTES;
         if let Some(membership) = membership {
             self.membership = membership;
         }

@@ -1,14 +1,17 @@
-//! The files of a log: the log, and a copy that may take its place.
+//! The files of a log: the log, its journal, and a copy that may take its place.
 //!
 //! Promises that a file has its name on disk when a function of this file returns. Leaves out the content
 //! of the files (`writer.rs`, `copier.rs`). A trait, so that tests can cut the power at each step.
 
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use redb::backends::FileBackend;
 use redb::{Builder, Database, DatabaseError};
 
+use super::journal::JournalFile;
 use crate::error::{StoreError, chain};
 use crate::files;
 
@@ -16,6 +19,12 @@ use crate::files;
 pub trait LogFolder: Send + Sync + 'static {
     /// Opens the log, and makes it if none exists.
     fn open(&self, builder: &Builder) -> Result<Database, DatabaseError>;
+
+    /// Opens the journal; makes an empty file if none exists.
+    fn open_journal(&self) -> Result<JournalFile, DatabaseError>;
+
+    /// Deletes the journal of a log that is closed.
+    fn remove_journal(&self) -> Result<(), StoreError>;
 
     /// Makes an empty copy, in place of an earlier one.
     fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
@@ -30,7 +39,7 @@ pub trait LogFolder: Send + Sync + 'static {
     fn disk_bytes(&self) -> u64;
 }
 
-/// The log in the file of this name; the copy is beside it.
+/// The log in the file of this name; the journal and the copy are beside it.
 pub struct LogFile(pub PathBuf);
 
 /// Returns the bytes that a file takes on its disk. redb's files have holes, which take nothing.
@@ -40,6 +49,10 @@ pub fn disk_bytes(path: &Path) -> u64 {
 }
 
 impl LogFile {
+    fn journal(&self) -> PathBuf {
+        self.0.with_extension("journal")
+    }
+
     fn copy(&self) -> PathBuf {
         files::with_suffix(&self.0, ".new")
     }
@@ -53,6 +66,23 @@ impl LogFolder for LogFile {
             files::sync_folder(&self.0).map_err(as_io)?;
         }
         Ok(log)
+    }
+
+    fn open_journal(&self) -> Result<JournalFile, DatabaseError> {
+        let path = self.journal();
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(&path)?;
+        files::sync_folder(&path).map_err(as_io)?;
+        Ok(Box::new(FileBackend::new(file)?))
+    }
+
+    fn remove_journal(&self) -> Result<(), StoreError> {
+        files::remove(&self.journal())
     }
 
     fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {

@@ -1,7 +1,7 @@
 //! Reading and checking the log's file at a start.
 //!
 //! Promises that a log which opens is whole: redb verifies the checksum of every page, no shard
-//! misses an entry in between, and deletions that a stop interrupted are finished. Each entry has a
+//! misses an entry in between, redb has taken the entries of the journal, and deletions that a stop interrupted are finished. Each entry has a
 //! checksum of its own, verified whenever it is read (`frame.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,7 @@ use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
 
 use super::entry_codec::EntryError;
 use super::frame::entry_bytes;
+use super::journal::{self, Journal, JournalFile, JournalMark};
 use super::rows::{self, EntryRows};
 use super::sizes::LogSizes;
 use super::tables::{
@@ -23,7 +24,7 @@ use super::tables::{
 use super::tail::{ShardTail, Tail};
 use crate::error::{ForeignLogSnafu, Identity, StoreError};
 use crate::limits::LOG_ENTRY_OVERHEAD_BYTES;
-use crate::types::LogId;
+use crate::types::{LogId, RaftEntry};
 
 type ReadError = Box<dyn Error + Send + Sync>;
 
@@ -47,23 +48,48 @@ pub fn open_error(path: &Path, error: DatabaseError) -> StoreError {
     }
 }
 
-/// Reads the bounds of every shard's log; writes the identity into a new file.
+/// Returns the bounds of every shard's log, and an empty journal; writes the identity into a new file.
 pub fn load(
     db: &Database,
     path: &Path,
     identity: Identity,
-) -> Result<BTreeMap<ShardId, ShardTail>, StoreError> {
-    let storage = |source: redb::Error| StoreError::LogStorage {
-        what: "reading",
-        path: path.to_path_buf(),
-        source: Box::new(source),
-    };
-    let found = prepare(db, identity).map_err(storage)?;
+    open_journal: impl FnOnce() -> Result<JournalFile, DatabaseError>,
+) -> Result<(BTreeMap<ShardId, ShardTail>, Journal), StoreError> {
+    let failed =
+        |what, source| StoreError::LogStorage { what, path: path.into(), source: Box::new(source) };
+    let storage = |source| failed("reading", source);
+    let row = prepare(db, identity).map_err(storage)?;
+    let (mark, encoded) = JournalMark::of_row(&row);
     let found: Identity =
-        aspen_core::codec::decode(&found).map_err(|error| unreadable(path, error.into()))?;
+        aspen_core::codec::decode(encoded).map_err(|error| unreadable(path, error.into()))?;
     snafu::ensure!(found == identity, ForeignLogSnafu { path, expected: identity, found });
+    let file = open_journal().map_err(|error| failed("opening its journal", error.into()))?;
+    let entries = match mark.map(|mark| journal::read(&file, mark)).transpose() {
+        Ok(entries) => entries.unwrap_or_default(),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            return Err(unreadable(path, error.into()));
+        }
+        Err(error) => return Err(failed("reading its journal", error.into())),
+    };
+    let journal = Journal::new(file).map_err(|error| failed("making its journal", error.into()))?;
+    take_journal(db, &entries, &journal.mark().row(encoded)).map_err(storage)?;
     while !finish_purges(db).map_err(storage)? {}
-    read_shards(db).map_err(|error| unreadable(path, error))
+    Ok((read_shards(db).map_err(|error| unreadable(path, error))?, journal))
+}
+
+/// Stores the entries of the old journal, and the row `identity` with the mark of the new one.
+fn take_journal(
+    db: &Database,
+    entries: &[(ShardId, RaftEntry)],
+    row: &[u8],
+) -> Result<(), redb::Error> {
+    let transaction = db.begin_write()?;
+    {
+        let mut rows = EntryRows::open(&transaction)?;
+        entries.iter().try_for_each(|(shard, entry)| rows.insert(*shard, entry))?;
+        transaction.open_table(META)?.insert(IDENTITY, row)?;
+    }
+    Ok(transaction.commit()?)
 }
 
 /// Tells content of another form from damage.
@@ -105,7 +131,7 @@ fn read_shards(db: &Database) -> Result<BTreeMap<ShardId, ShardTail>, ReadError>
     Ok(tails)
 }
 
-/// Creates the tables and the identity of a new log; returns the stored identity.
+/// Creates the tables and the identity of a new log; returns the row `identity`.
 fn prepare(db: &Database, identity: Identity) -> Result<Vec<u8>, redb::Error> {
     let transaction = db.begin_write()?;
     let found = {

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 
 use super::exchange::{CopyBounds, Exchange};
 use super::folder::{LogFile, LogFolder, disk_bytes};
+use super::journal::JournalFile;
 use super::load::{load, open_error};
 use super::request::LogRequest;
 use super::shard_log::{LogHandle, ShardLog};
@@ -50,16 +51,24 @@ impl Log {
         bounds: CopyBounds,
     ) -> Result<Log, StoreError> {
         let exchange = Some((folder.clone(), bounds));
-        Self::start(path, identity, exchange, |builder| folder.open(builder))
+        Self::start(
+            path,
+            identity,
+            exchange,
+            |builder| folder.open(builder),
+            || folder.open_journal(),
+        )
     }
 
-    /// Does as [`Self::open`], on the caller's disk: the simulation's.
+    /// Does as [`Self::open`], with two files of the caller's disk: the simulation's.
     pub fn with_backend(
         backend: impl redb::StorageBackend,
+        journal: impl redb::StorageBackend,
         identity: Identity,
     ) -> Result<Log, StoreError> {
         let path = PathBuf::from("(simulated)");
-        Self::start(path, identity, None, |builder| builder.create_with_backend(backend))
+        let create = |builder: &redb::Builder| builder.create_with_backend(backend);
+        Self::start(path, identity, None, create, || Ok(Box::new(journal)))
     }
 
     /// Adds simulated time to every commit from now on.
@@ -86,7 +95,7 @@ impl Log {
         disk_bytes(&self.handle.path)
     }
 
-    /// Returns the microseconds that each commit took since the log was opened, with its fsync.
+    /// Returns the microseconds that each write took since the log was opened, with its fsync.
     pub fn commits(&self) -> Histogram {
         lock(&self.handle.commits).clone()
     }
@@ -121,6 +130,7 @@ impl Log {
         identity: Identity,
         exchange: Option<(Arc<dyn LogFolder>, CopyBounds)>,
         create: impl FnOnce(&redb::Builder) -> Result<Database, DatabaseError>,
+        open_journal: impl FnOnce() -> Result<JournalFile, DatabaseError>,
     ) -> Result<Log, StoreError> {
         let mut builder = Database::builder();
         builder.set_cache_size(LOG_PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
@@ -131,10 +141,9 @@ impl Log {
                 // A stop may have left a copy that never took over, and loading may need its room.
                 folder.remove_copy()?;
             }
-            let shards = load(&db, &path, identity)?;
-            Ok((db, shards))
+            Ok((load(&db, &path, identity, open_journal)?, db))
         }));
-        let (db, shards) = opened.unwrap_or_else(|_| {
+        let ((shards, journal), db) = opened.unwrap_or_else(|_| {
             Err("redb panicked reading it".into()).context(LogDamagedSnafu { path: &path })
         })?;
         let (db, shards) = (Arc::new(db), Arc::new(Mutex::new(shards)));
@@ -153,6 +162,9 @@ impl Log {
         let writer = LogWriter {
             db,
             open: open.clone(),
+            identity,
+            journal,
+            journaled: vec![],
             path: path.clone(),
             shards: shards.clone(),
             requests,

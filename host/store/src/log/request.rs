@@ -11,8 +11,13 @@ use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 
 /// A change of the log. The writer answers when the change is on disk.
 pub enum LogRequest {
-    /// Appends entries; `append` is the number that [`Tail::append`] gave.
-    Append { tail: ShardTail, entries: Vec<RaftEntry>, append: u64, done: IOFlushed<TypeConfig> },
+    /// Appends entries; `append` is the number that [`Tail::append`] gave. `done` is taken when the journal has the entries.
+    Append {
+        tail: ShardTail,
+        entries: Vec<RaftEntry>,
+        append: u64,
+        done: Option<IOFlushed<TypeConfig>>,
+    },
     /// Stores a vote.
     Vote { tail: ShardTail, vote: Vote, done: CompletionSender },
     /// Deletes everything from index `from` on.
@@ -28,7 +33,7 @@ pub enum LogRequest {
 }
 
 impl LogRequest {
-    /// Updates the memory of the shard: the change is on disk now.
+    /// Updates the memory of the shard: redb has the change now.
     pub fn note_written(&self) {
         match self {
             Self::Append { tail, append, entries, .. } => {
@@ -46,12 +51,35 @@ impl LogRequest {
         }
     }
 
+    /// Returns the shard and the entries of a request that the journal can take: one that changes nothing but entries.
+    pub fn for_journal(&self) -> Option<(ShardId, &[RaftEntry])> {
+        let Self::Append { tail, entries, .. } = self else { return None };
+        let is_plain = !self.stores_committed() && lock(&tail.memory).promised.is_none();
+        is_plain.then_some((tail.shard, entries))
+    }
+
+    /// Returns true if the last committed entries are stored with this request: it is an append of the system group. A node
+    /// admits the members of the map that it has applied, and a start applies up to the stored entry. With an older one the
+    /// node would refuse the voters of its own log, and could never hear of a commit.
+    pub fn stores_committed(&self) -> bool {
+        matches!(self, Self::Append { tail, .. } if tail.shard == ShardId::SYSTEM)
+    }
+
+    /// Tells the sender of an append that the journal has its entries.
+    pub fn answer_journaled(&mut self) {
+        if let Self::Append { done, .. } = self
+            && let Some(done) = done.take()
+        {
+            done.io_completed(Ok(()));
+        }
+    }
+
     /// Tells the sender of the request how it ended.
     pub fn answer(self, result: &Result<(), String>) {
         let result = result.clone().map_err(io::Error::other);
         let done = match self {
-            Self::Append { done, .. } => return done.io_completed(result),
-            Self::Purge { .. } | Self::Copied { .. } => return,
+            Self::Append { done: Some(done), .. } => return done.io_completed(result),
+            Self::Append { done: None, .. } | Self::Purge { .. } | Self::Copied { .. } => return,
             Self::Vote { done, .. } | Self::Truncate { done, .. } => done,
             Self::Forget { done, .. } | Self::Close { done } => done,
         };
@@ -75,7 +103,7 @@ impl LogRequest {
     #[cfg(madsim)]
     pub fn entries(&self) -> usize {
         match self {
-            Self::Append { entries, .. } => entries.len(),
+            Self::Append { entries, .. } => entries.iter().map(crate::types::weight).sum(),
             _ => 0,
         }
     }

@@ -188,7 +188,7 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
         let entries: Vec<RaftEntry> = entries.into_iter().collect();
         let append = lock(&self.tail.memory).append(&entries);
         let tail = self.tail.clone();
-        self.log.send(LogRequest::Append { tail, entries, append, done }).await
+        self.log.send(LogRequest::Append { tail, entries, append, done: Some(done) }).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

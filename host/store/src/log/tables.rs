@@ -4,7 +4,7 @@
 //! entries   (shard, index)          -> an entry, or the end of a large one
 //! pieces    (shard, index, number)  -> a piece of a large entry
 //! bounds    (shard, which)          -> vote, committed, purged, promised
-//! meta      "identity"              -> cluster and node
+//! meta      "identity"              -> cluster and node; before them the journal's mark, unless the log is closed
 //! ```
 //!
 //! Leaves out the rows of an entry (`rows.rs`), and the check of a file at a start (`load.rs`).

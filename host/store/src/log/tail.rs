@@ -5,8 +5,8 @@
 //!          deleted     | read from redb      | in memory, written or about to be
 //! ```
 //!
-//! Promises that an entry is readable from the moment it is appended: an entry that is not yet on disk
-//! is never dropped from memory. When the cache is full, entries on disk are dropped, oldest first.
+//! Promises that an entry is readable from the moment it is appended: an entry that is not yet in redb
+//! is never dropped from memory. When the cache is full, entries in redb are dropped, oldest first.
 //! Leaves out all disk access.
 
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ impl Tail {
         self.appends
     }
 
-    /// Returns true if the committed entry is on disk once everything up to append number `append` is.
+    /// Returns true if the committed entry is in redb once everything up to append number `append` is.
     pub fn is_committed_written(&self, append: u64) -> bool {
         let written = self.flushed.max(append);
         // An entry that is not cached was written long ago.
@@ -123,7 +123,7 @@ impl Tail {
         cached.is_none_or(|cached| cached.append <= written)
     }
 
-    /// Notes that everything up to append number `append` is on disk: it may leave the cache.
+    /// Notes that everything up to append number `append` is in redb: it may leave the cache.
     pub fn flushed(&mut self, append: u64) {
         self.flushed = self.flushed.max(append);
         while self.bytes > LOG_CACHE_BYTES_MAX

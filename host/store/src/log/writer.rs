@@ -1,9 +1,11 @@
-//! The one writer of a node's log: all waiting requests, of all shards, in one durable transaction.
+//! The one writer of a node's log: all waiting requests, of all shards, with one fsync.
 //!
 //! ```text
-//! s0 append 7,8 --+
-//! s3 vote         +--> one redb transaction, one fsync --> answers to all three
-//! s0 truncate 6 --+
+//! s0 append 7,8 --+--> one record of the journal --> answers to both
+//! s3 append 2   --+        |
+//!                          v
+//! s3 vote       --+--> one redb transaction, with all appends of the journal --> answers to both
+//! s0 append 9   --+
 //! ```
 //!
 //! Promises that requests of one shard take effect in the order in which they were sent, that no
@@ -27,12 +29,13 @@ use redb::Database;
 use tokio::sync::mpsc;
 
 use super::exchange::{Exchange, OpenDatabase, Purges};
+use super::journal::Journal;
 use super::request::LogRequest;
 use super::rows::EntryRows;
-use super::tables::{BOUNDS, COMMITTED, PROMISED, PURGED, VOTE};
-use super::tail::{ShardTail, ShardTails};
-use crate::error::{StoreError, chain};
-use crate::limits::{LOG_COMMITTED_INTERVAL, LOG_REQUESTS_MAX};
+use super::tables::{BOUNDS, COMMITTED, IDENTITY, META, PROMISED, PURGED, VOTE};
+use super::tail::{ShardTail, ShardTails, cost};
+use crate::error::{Identity, StoreError, chain};
+use crate::limits::{JOURNAL_RECORD_BYTES_MAX, LOG_COMMITTED_INTERVAL, LOG_REQUESTS_MAX};
 use crate::sync::lock;
 use crate::types::LogId;
 
@@ -44,15 +47,19 @@ pub struct LogWriter {
     pub db: Arc<Database>,
     /// The same file, as the handles see it.
     pub open: OpenDatabase,
+    pub identity: Identity,
+    pub journal: Journal,
+    /// The appends that the journal has, and redb has not. They are answered.
+    pub journaled: Vec<LogRequest>,
     pub path: PathBuf,
     pub shards: ShardTails,
     pub requests: mpsc::Receiver<LogRequest>,
     pub failure: Failure,
-    /// Microseconds of each commit.
+    /// Microseconds of each write.
     pub commits: Arc<Mutex<Histogram>>,
     /// Deletions not finished: shard to the last index to delete.
     pub purging: BTreeMap<ShardId, u64>,
-    /// Transactions since the last one that stored the committed entries.
+    /// Writes since the last one that stored the committed entries.
     pub since_committed: u32,
     /// True if entries were deleted since the size of the file was last looked at.
     pub has_deleted: bool,
@@ -78,8 +85,9 @@ impl LogWriter {
             self.delay.pass().await;
             #[cfg(madsim)]
             crate::runtime::sim_cost::log(requests.iter().map(LogRequest::entries).sum()).await;
+            tracing::trace!(target: "aspen::timeline", "log write begins");
             let copied = take_copied(&mut requests);
-            let result = self.commit_guarded(&requests);
+            let result = self.write_guarded(&mut requests, !open);
             if result.is_ok() {
                 requests.iter().for_each(LogRequest::note_written);
                 self.exchange.iter_mut().for_each(|exchange| exchange.note(&requests));
@@ -93,6 +101,12 @@ impl LogWriter {
                 drop(copied);
                 exchange.give_up();
             }
+        }
+        if let (None, Some(exchange)) = (self.failure.get(), &self.exchange)
+            && let Err(error) = exchange.folder.remove_journal()
+        {
+            // The log is closed: no start reads the journal.
+            tracing::warn!("{}", chain(&error));
         }
         // First the requests: a copier that waits to send its copy must end.
         drop(self.requests);
@@ -142,17 +156,22 @@ impl LogWriter {
         }
     }
 
-    /// Does as [`Self::commit`], and remembers a failure for good. redb may panic on damaged pages: that
+    /// Does as [`Self::write_durably`], and remembers a failure for good. redb may panic on damaged pages: that
     /// is a failure like any other.
-    fn commit_guarded(&mut self, requests: &[LogRequest]) -> Result<(), String> {
+    fn write_guarded(
+        &mut self,
+        requests: &mut Vec<LogRequest>,
+        is_last: bool,
+    ) -> Result<(), String> {
         if let Some(failure) = self.failure.get() {
             self.purging.clear();
             return Err(failure.clone());
         }
         let begun = Instant::now();
-        let committed = catch_unwind(AssertUnwindSafe(|| self.commit(requests)));
+        let committed = catch_unwind(AssertUnwindSafe(|| self.write_durably(requests, is_last)));
         let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         lock(&self.commits).count(micros);
+        tracing::trace!(target: "aspen::timeline", "on disk");
         let error = match committed {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(source)) => {
@@ -172,8 +191,50 @@ impl LogWriter {
         self.failure.get_or_init(|| error).clone()
     }
 
-    /// Writes the requests in one durable transaction.
-    fn commit(&mut self, requests: &[LogRequest]) -> Result<(), redb::Error> {
+    /// Writes the requests to the journal or to redb. Afterwards `requests` are those that redb has taken.
+    fn write_durably(
+        &mut self,
+        requests: &mut Vec<LogRequest>,
+        is_last: bool,
+    ) -> Result<(), redb::Error> {
+        self.since_committed += 1;
+        if !is_last && self.purging.is_empty() && self.write_to_journal(requests)? {
+            requests.iter_mut().rev().for_each(LogRequest::answer_journaled);
+            self.journaled.append(requests);
+            return Ok(());
+        }
+        let has_journaled = !self.journaled.is_empty();
+        requests.splice(..0, self.journaled.drain(..));
+        let identity = encode(&self.identity);
+        let row = match is_last {
+            true => Some(identity.to_vec()),
+            false => has_journaled.then(|| self.journal.mark().next().row(&identity)),
+        };
+        self.commit(requests, row, is_last)?;
+        if has_journaled {
+            self.journal.restart();
+        }
+        Ok(())
+    }
+
+    /// Writes the requests to the journal, if they are appends that fit. Returns true if so.
+    fn write_to_journal(&mut self, requests: &[LogRequest]) -> std::io::Result<bool> {
+        let appends: Option<Vec<_>> = requests.iter().map(LogRequest::for_journal).collect();
+        let Some(appends) = appends.filter(|appends| !appends.is_empty()) else { return Ok(false) };
+        let entries = || {
+            appends.iter().flat_map(|(shard, entries)| entries.iter().map(|entry| (*shard, entry)))
+        };
+        let bytes: usize = entries().map(|(_, entry)| cost(entry)).sum();
+        Ok(bytes <= JOURNAL_RECORD_BYTES_MAX && self.journal.append(entries())?)
+    }
+
+    /// Writes the requests in one durable transaction, and the row `identity` if it changes.
+    fn commit(
+        &mut self,
+        requests: &[LogRequest],
+        identity: Option<Vec<u8>>,
+        is_last: bool,
+    ) -> Result<(), redb::Error> {
         let mut transaction = self.db.begin_write()?;
         if is_planted(Defect::AckBeforeSync) {
             transaction.set_durability(redb::Durability::None)?;
@@ -186,7 +247,16 @@ impl LogWriter {
             }
             self.purge_chunks(&mut entries)?;
         }
-        self.write_committed(requests, &mut rows);
+        let is_due = is_last || self.since_committed >= LOG_COMMITTED_INTERVAL;
+        if is_due || requests.iter().any(LogRequest::stores_committed) {
+            self.since_committed = 0;
+            for (shard, committed) in self.unsaved_committed(requests) {
+                rows.set(shard, COMMITTED, encode(&committed));
+            }
+        }
+        if let Some(row) = identity {
+            transaction.open_table(META)?.insert(IDENTITY, &row[..])?;
+        }
         rows.write(&transaction)?;
         transaction.commit()?;
         Ok(())
@@ -254,17 +324,6 @@ impl LogWriter {
             }
         }
         Ok(())
-    }
-
-    /// Stores the last committed entry of each shard, if that is due.
-    fn write_committed(&mut self, requests: &[LogRequest], rows: &mut BoundRows) {
-        self.since_committed += 1;
-        if requests.iter().any(closes) || self.since_committed >= LOG_COMMITTED_INTERVAL {
-            self.since_committed = 0;
-            for (shard, committed) in self.unsaved_committed(requests) {
-                rows.set(shard, COMMITTED, encode(&committed));
-            }
-        }
     }
 
     /// Returns the committed entries that only memory knows, of entries that are on disk with this

@@ -6,6 +6,7 @@
 //! that it wants to see are applied.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use aspen_core::digest::Digest;
 use aspen_core::function::{CallNote, FunctionStatistics, Histogram};
@@ -82,6 +83,11 @@ impl StateReader {
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         lock(&self.shared.live).status.applied.map_or(0, |log_id| log_id.index)
+    }
+
+    /// Returns a number that grows by one with each applied entry, also with each of a pack.
+    pub fn applied_entries(&self) -> u64 {
+        self.applied() + self.shared.packed.load(Ordering::Relaxed)
     }
 
     /// Returns the entry time at which the next lease ends or schedule is due.
@@ -176,7 +182,11 @@ impl StateReader {
     /// Returns the log lines and faults of calls after an entry that this replica applied since it was
     /// opened; of one name or component if wanted.
     pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
-        self.shared.calls.notes(after, of)
+        // The caller goes on after the last index, so it must not get a part of a pack.
+        let applied = LogIndex::new(self.applied());
+        let mut notes = self.shared.calls.notes(after, of);
+        notes.retain(|note| note.index <= applied);
+        notes
     }
 
     /// Returns the note of the call that a request made, if this replica has it.

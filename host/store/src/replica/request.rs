@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::buffer::BufferedState;
 use crate::snapshot::Snapshot;
 use crate::sync::CompletionSender;
-use crate::types::{EncodedOutcome, LogId, StoredMembership, TypeConfig};
+use crate::types::{EncodedOutcomes, LogId, StoredMembership, TypeConfig};
 
 /// Work for the apply worker.
 pub enum ApplyRequest {
@@ -38,4 +38,4 @@ pub type Inspection = Box<dyn FnOnce(&BufferedState) + Send>;
 pub type HeldInspection = Box<dyn FnOnce(&BufferedState) -> Option<oneshot::Receiver<()>> + Send>;
 
 /// The outcome of an entry, and the responder of the task that waits for it.
-pub type EntryReply = (ApplyResponder<TypeConfig>, EncodedOutcome);
+pub type EntryReply = (ApplyResponder<TypeConfig>, EncodedOutcomes);

@@ -3,6 +3,7 @@
 //! Promises that the first failure is remembered: after it the replica applies and answers nothing.
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use aspen_core::function::Histogram;
@@ -34,6 +35,8 @@ pub struct Shared {
     /// Connections for the next reads, each with the number of its file.
     idle: Mutex<Vec<(u64, Connection)>>,
     pub calls: CallRecorder,
+    /// Entries that were applied since the start and were not the first of their pack.
+    pub packed: AtomicU64,
     /// Microseconds that each flush took.
     pub flush_times: Mutex<Histogram>,
     /// Microseconds that the copy for each snapshot took.
@@ -64,6 +67,7 @@ impl Shared {
             copying,
             idle,
             calls,
+            packed: AtomicU64::new(0),
             flush_times: Mutex::default(),
             snapshot_times: Mutex::default(),
             verifications,

@@ -169,7 +169,7 @@ proptest! {
                     }
                 }
                 Step::Batch => {
-                    state.advance(super::log_id(1, index), None, 0);
+                    state.advance(super::log_id(1, index), None);
                     state.commit().unwrap();
                     (committed, is_between) = (model.clone(), true);
                     state.begin();

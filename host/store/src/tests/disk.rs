@@ -24,15 +24,33 @@ pub struct Disk {
     view: Vec<u8>,
     unsynced: Vec<Change>,
     /// Operations until the power fails, or the disk is full.
-    budget: Option<u32>,
+    pub budget: Option<u32>,
     powered: u32,
-    syncs: u32,
+    pub syncs: u32,
 }
 
 #[derive(Debug)]
 enum Change {
     Length(usize),
     Bytes(usize, Vec<u8>),
+}
+
+/// The two files of a log. A sync of one leaves the other as it is.
+#[derive(Default)]
+pub struct Disks {
+    pub log: Arc<Mutex<Disk>>,
+    pub journal: Arc<Mutex<Disk>>,
+}
+
+impl Disks {
+    pub fn open(&self) -> Log {
+        Log::with_backend(Power::on(&self.log), Power::on(&self.journal), ME).unwrap()
+    }
+
+    pub fn crash(&self, chance: &mut SmallRng) {
+        crash(&self.log, chance);
+        crash(&self.journal, chance);
+    }
 }
 
 /// A disk as one start of the node sees it: after the power failed it answers nothing.
@@ -145,10 +163,10 @@ fn storage_log_keeps_what_it_answered_through_power_cuts() {
     for seed in 0..20 {
         run(async {
             let mut chance = SmallRng::seed_from_u64(seed);
-            let disk = Arc::new(Mutex::new(Disk::default()));
+            let disks = Disks::default();
             let (mut index, mut term) = (0, 0);
             for _ in 0..4 {
-                let log = Log::with_backend(Power::on(&disk), ME).unwrap();
+                let log = disks.open();
                 let mut shard = log.shard(SHARD);
                 let kept = shard.try_get_log_entries(0..=index).await.unwrap();
                 let want: Vec<_> = (1..=index).map(|index| entry(1, index, 300)).collect();
@@ -159,10 +177,10 @@ fn storage_log_keeps_what_it_answered_through_power_cuts() {
                 // An entry that was written but never answered may be there; Raft would overwrite it.
                 let last = (index > 0).then(|| log_id(1, index));
                 shard.truncate_after(last).await.unwrap();
-                disk.lock().unwrap().budget = Some(chance.random_range(1..200));
+                disks.log.lock().unwrap().budget = Some(chance.random_range(1..200));
                 (index, term) = write_until_failure(&log, index, term).await;
                 assert!(log.failed().is_some());
-                crash(&disk, &mut chance);
+                disks.crash(&mut chance);
             }
         });
     }
@@ -171,19 +189,19 @@ fn storage_log_keeps_what_it_answered_through_power_cuts() {
 #[test]
 fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_room() {
     run(async {
-        let disk = Arc::new(Mutex::new(Disk::default()));
-        let log = Log::with_backend(Power::on(&disk), ME).unwrap();
-        disk.lock().unwrap().budget = Some(100);
+        let disks = Disks::default();
+        let log = disks.open();
+        disks.log.lock().unwrap().budget = Some(100);
         let (index, term) = write_until_failure(&log, 0, 0).await;
         let failed = log.failed().unwrap();
         assert!(failed.contains("writing failed"), "{failed}");
         let mut shard = log.shard(SHARD);
-        disk.lock().unwrap().budget = None;
+        disks.log.lock().unwrap().budget = None;
         let error = shard.save_vote(&Vote::new(99, 1)).await.unwrap_err();
         assert_eq!(error.to_string(), failed, "a log that failed once takes nothing more");
         drop(shard);
         assert_eq!(log.close().await.unwrap_err().to_string(), failed, "and can be closed");
-        let mut shard = Log::with_backend(Power::on(&disk), ME).unwrap().shard(SHARD);
+        let mut shard = disks.open().shard(SHARD);
         let kept = shard.try_get_log_entries(0..=index).await.unwrap();
         assert_eq!(kept.len() as u64, index);
         assert!(shard.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term) >= term);
@@ -192,14 +210,14 @@ fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_room() {
 
 /// While the writer is busy with one append, those of all shards wait; then one fsync serves them.
 #[test]
-fn storage_log_writes_what_waits_in_one_transaction() {
+fn storage_log_writes_what_waits_with_one_sync() {
     run(async {
-        let disk = Arc::new(Mutex::new(Disk::default()));
-        let log = Log::with_backend(Power::on(&disk), ME).unwrap();
+        let disks = Disks::default();
+        let log = disks.open();
         let waiting = {
-            // The writer cannot touch the disk, so at most one transaction has begun. (More than
+            // The writer cannot touch the disk, so at most one write has begun. (More than
             // 128 appends would use up the budget that tokio gives a task at once.)
-            let mut disk = disk.lock().unwrap();
+            let mut disk = disks.journal.lock().unwrap();
             disk.syncs = 0;
             let append = |shard| {
                 let mut log = log.shard(ShardId::new(shard));
@@ -210,7 +228,7 @@ fn storage_log_writes_what_waits_in_one_transaction() {
         for flushed in waiting {
             flushed.await.unwrap().unwrap();
         }
-        let syncs = disk.lock().unwrap().syncs;
-        assert!(syncs <= 4, "two transactions of one or two syncs, not {syncs}");
+        let syncs = disks.journal.lock().unwrap().syncs;
+        assert!((1..=2).contains(&syncs), "{syncs} syncs");
     });
 }

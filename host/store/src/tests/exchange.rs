@@ -23,7 +23,7 @@ use snafu::ResultExt;
 use super::disk::{Disk, Power, crash};
 use super::{ME, SHARD, entry, run, try_append};
 use crate::error::FileSnafu;
-use crate::log::{CopyBounds, LogFolder};
+use crate::log::{CopyBounds, JournalFile, LogFolder};
 use crate::types::RaftEntry;
 use crate::{Log, ShardLog, StoreError};
 
@@ -31,6 +31,9 @@ use crate::{Log, ShardLog, StoreError};
 const MOVES: ShardId = ShardId::new(1);
 /// A shard that was here once: only its vote is left.
 const GONE: ShardId = ShardId::new(2);
+
+/// The number of the journal's file.
+const JOURNAL: usize = 1;
 
 /// The files that have names.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +92,7 @@ impl Folder {
         let machine = Machine { files: vec![], names, budget: 0, is_on: true, exchanges: 0 };
         let folder = Folder(Arc::new(Mutex::new(machine)));
         folder.file();
+        assert_eq!(folder.file(), JOURNAL);
         folder
     }
 
@@ -127,6 +131,16 @@ impl LogFolder for Folder {
         self.start(builder, log)
     }
 
+    fn open_journal(&self) -> Result<JournalFile, DatabaseError> {
+        let disk = Power::on(&self.0.lock().unwrap().files[JOURNAL]);
+        Ok(Box::new(File { folder: self.clone(), number: JOURNAL, disk }))
+    }
+
+    /// The power fails before the folder is synced.
+    fn remove_journal(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
         let new = self.file();
         self.rename(|names| Names { copy: Some(new), ..names })?;
@@ -154,7 +168,7 @@ impl File {
     /// Counts an operation, unless it belongs to the log.
     fn step(&self) -> io::Result<()> {
         let mut machine = self.folder.0.lock().unwrap();
-        let cost = u32::from(machine.now().log != self.number);
+        let cost = u32::from(![machine.now().log, JOURNAL].contains(&self.number));
         machine.step(cost)
     }
 }

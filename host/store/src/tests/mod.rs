@@ -8,6 +8,7 @@ mod equality;
 mod exchange;
 mod flush;
 mod fuzz_snapshot;
+mod journal;
 mod log;
 mod pinned;
 mod raft;

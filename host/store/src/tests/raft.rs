@@ -19,7 +19,7 @@ use openraft::storage::RaftLogReader;
 use openraft::{Config, EntryPayload, OptionalSend, SnapshotPolicy};
 
 use super::{SHARD, open_log, outcome, proposal, put, run, try_open_state, value};
-use crate::types::{EncodedOutcome, RaftEntry};
+use crate::types::{EncodedOutcomes, RaftEntry};
 use crate::{Log, Raft, Snapshot, SnapshotFile, StateReader, TypeConfig, Vote};
 
 /// A network without anybody.
@@ -99,8 +99,8 @@ impl Replica {
     /// Proposes the content of `entry`; its place in the log is Raft's choice.
     async fn propose(&self, entry: RaftEntry) -> Outcome {
         let EntryPayload::Normal(proposal) = entry.payload else { panic!("not a proposal") };
-        let EncodedOutcome(reply) = self.raft.client_write(proposal).await.unwrap().data;
-        outcome(&reply)
+        let EncodedOutcomes(reply) = self.raft.client_write(proposal).await.unwrap().data;
+        outcome(&reply[0])
     }
 
     async fn put(&self, count: u64) {

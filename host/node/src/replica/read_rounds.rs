@@ -1,0 +1,74 @@
+//! Reads that share one question to Raft: up to which entry must a read wait?
+//!
+//! ```text
+//! reads     a      b  c     d
+//! rounds    |-- 1: a --|-- 2: b, c --|-- 3: d --|
+//! ```
+//!
+//! Promises that a read takes the answer of a round that began after the read did, so the answer covers every write that
+//! was acknowledged before the read (Ongaro, "Consensus: Bridging Theory and Practice", section 6.4). A failure is an
+//! answer too: no read waits for more than two rounds. Leaves out the question (`read.rs`).
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::sync::Mutex;
+
+/// The rounds of one replica, whose answers are a `T`.
+pub struct ReadRounds<T> {
+    /// The number of rounds that have begun.
+    begun: AtomicU64,
+    /// The number and the answer of the last round that came to its end. Locked during a round.
+    last: Mutex<Option<(u64, T)>>,
+}
+
+impl<T> Default for ReadRounds<T> {
+    fn default() -> Self {
+        Self { begun: AtomicU64::new(0), last: Mutex::new(None) }
+    }
+}
+
+impl<T: Clone> ReadRounds<T> {
+    /// Returns the answer of a round that begins after this call: of another caller's, or of `ask`.
+    pub async fn share<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
+        let before = self.begun.load(Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if let Some((round, answer)) = &*last
+            && *round > before
+        {
+            return answer.clone();
+        }
+        let round = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        // Boxed: few callers ask, and the question is large.
+        let answer = Box::pin(ask()).await;
+        *last = Some((round, answer.clone()));
+        answer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+    use std::pin::pin;
+
+    use futures::FutureExt;
+    use futures::channel::oneshot;
+
+    use super::*;
+
+    #[test]
+    fn read_shares_only_a_round_that_began_after_it() {
+        let rounds = ReadRounds::default();
+        let (end_first, first_ends) = oneshot::channel();
+        let mut first = pin!(rounds.share(|| first_ends.map(Result::unwrap)));
+        let mut given_up = Box::pin(rounds.share(pending));
+        let (mut second, mut third) =
+            (pin!(rounds.share(|| ready(2))), pin!(rounds.share(|| ready(3))));
+        assert_eq!(((&mut first).now_or_never(), (&mut given_up).now_or_never()), (None, None));
+        assert_eq!(((&mut second).now_or_never(), (&mut third).now_or_never()), (None, None));
+        end_first.send(1).unwrap();
+        assert_eq!((first.now_or_never(), (&mut given_up).now_or_never()), (Some(1), None));
+        drop(given_up);
+        assert_eq!((second.now_or_never(), third.now_or_never()), (Some(2), Some(2)));
+        assert_eq!(rounds.share(|| ready(4)).now_or_never(), Some(4));
+    }
+}

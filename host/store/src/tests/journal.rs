@@ -1,0 +1,184 @@
+//! The journal in front of redb: nothing that it answered is lost, and damage is refused.
+
+use std::path::Path;
+
+use aspen_core::codec::{CodecError, decode};
+use aspen_core::ids::ShardId;
+use openraft::impls::Vote;
+use openraft::storage::{RaftLogReader, RaftLogStorage};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use redb::ReadableDatabase;
+
+use super::disk::Disks;
+use super::{ME, SHARD, append, entry, log_id, open_log, run};
+use crate::error::chain;
+use crate::limits::{JOURNAL_BLOCK_BYTES, JOURNAL_BYTES};
+use crate::log::META;
+use crate::types::RaftEntry;
+use crate::{Identity, Log, StoreError};
+
+const RECORDS: usize = JOURNAL_BYTES / JOURNAL_BLOCK_BYTES;
+
+async fn entries(log: &Log, shard: ShardId) -> Vec<RaftEntry> {
+    log.shard(shard).try_get_log_entries(..).await.unwrap()
+}
+
+async fn write(log: &Log, entry: RaftEntry) {
+    append(&mut log.shard(SHARD), vec![entry]).await.await.unwrap().unwrap();
+}
+
+/// Copies the files of an open log, as a crash at this moment would leave them.
+fn crashed(dir: &Path) -> tempfile::TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    for name in ["log.redb", "log.journal"] {
+        std::fs::copy(dir.join(name), copy.path().join(name)).unwrap();
+    }
+    copy
+}
+
+fn must_be_refused(dir: &Path, why: &str) {
+    let error = open_log(dir).err().unwrap();
+    assert!(matches!(error, StoreError::LogDamaged { .. }), "{error}");
+    assert!(chain(&error).contains(why), "{}", chain(&error));
+}
+
+/// The power fails in a record, or in the commit that takes a full journal.
+#[test]
+fn storage_journal_keeps_what_it_answered_through_power_cuts() {
+    for seed in 0..20 {
+        run(async {
+            let (mut chance, disks) = (SmallRng::seed_from_u64(seed), Disks::default());
+            let mut answered: [Vec<RaftEntry>; 2] = Default::default();
+            for term in 1..=4 {
+                let log = disks.open();
+                for (shard, answered) in (0..).map(ShardId::new).zip(&answered) {
+                    assert!(entries(&log, shard).await.starts_with(answered), "seed {seed}");
+                    let last = answered.last().map(|entry| entry.log_id);
+                    log.shard(shard).truncate_after(last).await.unwrap();
+                }
+                let (disk, most) =
+                    if chance.random() { (&disks.journal, 3 * RECORDS) } else { (&disks.log, 200) };
+                disk.lock().unwrap().budget = Some(chance.random_range(1..most as u32));
+                loop {
+                    let shard = chance.random_range(0..2);
+                    let (index, bytes) =
+                        (answered[shard].len() as u64 + 1, chance.random_range(0..9_000));
+                    let (mut of_shard, new) =
+                        (log.shard(ShardId::new(shard as u16)), entry(term, index, bytes));
+                    match append(&mut of_shard, vec![new.clone()]).await.await {
+                        Ok(Ok(())) => answered[shard].push(new),
+                        _ => break,
+                    }
+                }
+                disks.crash(&mut chance);
+            }
+        });
+    }
+}
+
+#[test]
+fn storage_journal_takes_the_syncs_until_it_is_full() {
+    run(async {
+        let disks = Disks::default();
+        let log = disks.open();
+        let syncs = || {
+            [&disks.log, &disks.journal].map(|disk| std::mem::take(&mut disk.lock().unwrap().syncs))
+        };
+        syncs();
+        for index in 1..=RECORDS as u64 {
+            write(&log, entry(1, index, 100)).await;
+        }
+        assert_eq!(syncs(), [0, RECORDS as u32]);
+        write(&log, entry(1, RECORDS as u64 + 1, 100)).await;
+        assert!(matches!(syncs(), [(1..), 0]));
+        write(&log, entry(1, RECORDS as u64 + 2, 100)).await;
+        assert_eq!(syncs(), [0, 1]);
+    });
+}
+
+/// The records are still in the file: of an older generation first, then of an earlier start.
+#[test]
+fn storage_journal_brings_no_replaced_entry_back() {
+    run(async {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open_log(dir.path()).unwrap();
+        for index in 1..=3 {
+            write(&log, entry(1, index, 100)).await;
+        }
+        log.shard(SHARD).truncate_after(Some(log_id(1, 1))).await.unwrap();
+        let first = crashed(dir.path());
+        let again = open_log(first.path()).unwrap();
+        assert_eq!(entries(&again, SHARD).await, [entry(1, 1, 100)]);
+        write(&again, entry(2, 2, 100)).await;
+        let second = crashed(first.path());
+        let found = entries(&open_log(second.path()).unwrap(), SHARD).await;
+        assert_eq!(found, [entry(1, 1, 100), entry(2, 2, 100)]);
+    });
+}
+
+#[test]
+fn storage_journal_that_is_damaged_missing_or_newer_than_its_log_is_refused() {
+    run(async {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open_log(dir.path()).unwrap();
+        for index in 1..=3 {
+            write(&log, entry(1, index, 100)).await;
+        }
+        // Checksum, generation, length, shard and entry, of the first record and of the second.
+        for at in [0, 8, 16, 19, 20, 140].into_iter().flat_map(|at| [at, JOURNAL_BLOCK_BYTES + at])
+        {
+            let copy = crashed(dir.path());
+            let mut bytes = std::fs::read(copy.path().join("log.journal")).unwrap();
+            bytes[at] ^= 1;
+            std::fs::write(copy.path().join("log.journal"), bytes).unwrap();
+            must_be_refused(copy.path(), "a record of its journal has a wrong checksum");
+        }
+        let copy = crashed(dir.path());
+        std::fs::remove_file(copy.path().join("log.journal")).unwrap();
+        must_be_refused(copy.path(), "its journal, the file that ends in .journal, is missing");
+        must_be_refused(copy.path(), "its journal, the file that ends in .journal, is missing");
+
+        let old = crashed(dir.path());
+        log.shard(SHARD).save_vote(&Vote::new(2, 1)).await.unwrap();
+        write(&log, entry(2, 4, 100)).await;
+        std::fs::copy(dir.path().join("log.journal"), old.path().join("log.journal")).unwrap();
+        must_be_refused(old.path(), "older than its journal");
+    });
+}
+
+/// A program without a journal would miss entries after a crash. After a clean stop it has all.
+#[test]
+fn storage_journal_is_needed_only_until_the_log_is_closed() {
+    let as_earlier_program = |dir: &Path| {
+        let db = redb::Database::open(dir.join("log.redb")).unwrap();
+        let meta = db.begin_read().unwrap().open_table(META).unwrap();
+        decode::<Identity>(meta.get("identity").unwrap().unwrap().value())
+    };
+    run(async {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open_log(dir.path()).unwrap();
+        write(&log, entry(1, 1, 100)).await;
+        let refused = as_earlier_program(crashed(dir.path()).path());
+        assert!(matches!(refused, Err(CodecError::Form { .. })), "{refused:?}");
+        log.close().await.unwrap();
+        assert_eq!(as_earlier_program(dir.path()).unwrap(), ME);
+        assert!(!dir.path().join("log.journal").exists());
+        assert_eq!(entries(&open_log(dir.path()).unwrap(), SHARD).await, [entry(1, 1, 100)]);
+    });
+}
+
+/// A founder that was killed soon after others had joined knew only itself, and refused them for ever.
+#[test]
+fn storage_append_of_the_system_group_stores_what_is_committed() {
+    run(async {
+        let dir = tempfile::tempdir().unwrap();
+        let mut system = open_log(dir.path()).unwrap().shard(ShardId::SYSTEM);
+        append(&mut system, vec![entry(1, 1, 100)]).await.await.unwrap().unwrap();
+        system.save_committed(Some(log_id(1, 1))).await.unwrap();
+        append(&mut system, vec![entry(1, 2, 100)]).await.await.unwrap().unwrap();
+        let copy = crashed(dir.path());
+        let found = open_log(copy.path()).unwrap().shard(ShardId::SYSTEM).read_committed().await;
+        assert_eq!(found.unwrap(), Some(log_id(1, 1)));
+    });
+}
