@@ -26,7 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time after the last write in which a node gives all room back.
 const REST: Duration = Duration::from_secs(90);
 
-/// Small writes a second, before the large ones and while room comes back.
+/// Small writes a second, before the large ones, while room comes back, and after.
 const RATE: u64 = 1_000;
 
 /// Measures the room, and what small writes feel of its return.
@@ -39,7 +39,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     // The first seconds of a cluster are not its usual ones.
-    std::thread::sleep(REST);
+    std::thread::sleep(REST / 3);
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(time);
     small.finish(&runtime)?.print("small writes before");
@@ -53,7 +53,9 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     sizes.sort_unstable();
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(REST);
-    small.finish(&runtime)?.print("small writes while room comes back");
+    let delays = small.finish(&runtime)?;
+    println!("longest write of each second, ms: {:?}", delays.longest_by_second());
+    delays.print("small writes while room comes back");
     println!(
         "while writing: half of the time at most {} MiB, never more than {} MiB; {} s later {} MiB",
         mebibytes(sizes.get(sizes.len() / 2)),
@@ -61,6 +63,9 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         REST.as_secs(),
         mebibytes(Some(&bytes(&node))),
     );
+    let small = PacedWrites::start(&runtime, &client, RATE);
+    std::thread::sleep(time);
+    small.finish(&runtime)?.print("small writes after");
     runtime.block_on(client.close());
     cluster.stop()
 }

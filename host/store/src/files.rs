@@ -5,13 +5,17 @@
 mod background_sync;
 mod durable;
 mod names;
+mod pace;
 mod room;
 #[cfg(madsim)]
 pub mod sim_files;
+mod write_back;
 
 pub use background_sync::with_background_sync;
 pub use durable::{
     folder_of, publish, remove, remove_database, remove_folder, sync, sync_folder, sync_if_present,
 };
 pub use names::{names, with_suffix};
+pub use pace::{Hurry, pace};
 pub use room::has_room;
+pub use write_back::write_back;

@@ -38,6 +38,10 @@ pub const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 #[cfg(not(madsim))]
 pub const FILE_SYNC_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Bytes of a state's files that go to the disk at a time: a write of the log waits for a millisecond or two behind them.
+#[cfg(all(target_os = "linux", not(madsim)))]
+pub const WRITE_BACK_BYTES: usize = 512 << 10;
+
 /// A turn of work on a state's file that nobody waits for: a request that finds the core taken loses no more.
 pub const FILE_TURN: Duration = Duration::from_micros(250);
 

@@ -13,8 +13,8 @@ use openraft::async_runtime::AsyncRuntime;
 use openraft::storage::RaftSnapshotBuilder;
 
 use super::worker_handle::WorkerHandle;
-use crate::buffer::Hurry;
 use crate::error::StoreError;
+use crate::files::Hurry;
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};

@@ -20,8 +20,7 @@ use std::time::{Duration, Instant};
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use super::pace::{Hurry, pace};
-use crate::files;
+use crate::files::{self, Hurry, pace};
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
 use crate::state::{Flush, MovedState, SqliteState, StateFile, tidy};

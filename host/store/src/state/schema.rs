@@ -104,6 +104,15 @@ pub fn open(path: &Path) -> Result<Connection, StateFileError> {
     Ok(db)
 }
 
+/// Copies the write-ahead log into the database, as far as readers allow, and syncs nothing. The caller has the state open,
+/// and syncs the database before its next write.
+pub fn copy_wal_unsynced(path: &Path) -> Result<(), StateFileError> {
+    let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+    db.pragma_update(None, "synchronous", "off")?;
+    db.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
+    close(db)
+}
+
 /// Returns false for a state of the form without a change log. Fails for a form that this program cannot read.
 pub fn has_change_log(db: &Connection) -> Result<bool, StateFileError> {
     Ok(form(db)? > FORM_WITHOUT_CHANGES)

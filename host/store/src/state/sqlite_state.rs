@@ -8,6 +8,7 @@
 //! After an error the half-done flush is rolled back, and memory is ahead of the file: the state
 //! may be closed, nothing else.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::Timestamp;
 use aspen_core::key::KeyRange;
 use aspen_core::state::{ChangeLogStatus, Resident, ResidentChanges};
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle};
 use snafu::ResultExt;
 
@@ -24,9 +26,11 @@ use super::error::StateFileError;
 use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
 use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
-use crate::error::{StateStorageSnafu, StoreError};
-use crate::files::{sync_folder, sync_if_present, with_suffix};
-use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS};
+use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
+use crate::files::{sync_folder, sync_if_present, with_suffix, write_back};
+use crate::limits::{
+    CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
+};
 use crate::memtable::{ChangeBatches, Memtables, MergeIterator};
 use crate::types::{LogId, StoredMembership};
 
@@ -42,6 +46,9 @@ pub struct Flush {
 /// The file of one shard's state, open for writing.
 pub struct SqliteState {
     db: Connection,
+    /// The file of `db` once more, from the first large checkpoint on. Closed after `db`: closing a file ends all locks that the
+    /// process has on it ("How To Corrupt An SQLite Database File", section 2.2).
+    file: Option<File>,
     path: PathBuf,
     progress: Progress,
     membership: StoredMembership,
@@ -64,8 +71,16 @@ impl SqliteState {
         let membership = meta::get(&db, MEMBERSHIP)?;
         let (resident_store, resident) = ResidentStore::load(&db)?;
         let (path, checkpoint_at) = (path.to_path_buf(), CHECKPOINT_BYTES);
-        let state =
-            Self { db, path, progress, membership, resident, resident_store, checkpoint_at };
+        let state = Self {
+            db,
+            file: None,
+            path,
+            progress,
+            membership,
+            resident,
+            resident_store,
+            checkpoint_at,
+        };
         Ok((state, owner))
     }
 
@@ -73,6 +88,7 @@ impl SqliteState {
     pub fn go_over_to(&mut self, path: &Path) -> Result<Self, StateFileError> {
         Ok(Self {
             db: schema::open(path)?,
+            file: None,
             path: path.to_path_buf(),
             progress: self.progress,
             membership: self.membership.clone(),
@@ -166,10 +182,44 @@ impl SqliteState {
 
     fn checkpoint_if_due(&mut self) -> Result<(), StoreError> {
         if self.wal_bytes() < self.checkpoint_at {
-            return Ok(());
+            return self.write_back_wal();
         }
+        self.prepare_checkpoint()?;
         let (what, path) = ("checkpointing", self.path.clone());
         self.checkpoint().context(StateStorageSnafu { what, path })
+    }
+
+    /// Sends a large write-ahead log to the disk in pieces, before the system does so at once.
+    fn write_back_wal(&self) -> Result<(), StoreError> {
+        if self.wal_bytes() <= UNSYNCED_BYTES_MAX {
+            return Ok(());
+        }
+        let path = with_suffix(&self.path, "-wal");
+        File::open(&path)
+            .and_then(|wal| write_back(&wal))
+            .context(FileSnafu { what: "syncing", path })
+    }
+
+    /// Does the writes of a large checkpoint in pieces; [`Self::checkpoint`] then has little left to sync. The order is SQLite's
+    /// own: the write-ahead log is on disk before the database changes, and the database before that log begins anew.
+    pub fn prepare_checkpoint(&mut self) -> Result<(), StoreError> {
+        if cfg!(madsim) || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
+            return Ok(());
+        }
+        self.write_back_wal()?;
+        let (what, path) = ("checkpointing", &self.path);
+        sync(path)?;
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(File::open(path).context(FileSnafu { what, path })?),
+        };
+        let copied = schema::copy_wal_unsynced(path).map_err(StateFileError::into_sqlite);
+        if let Err(error) = write_back(file).and_then(|()| file.sync_data()) {
+            // The state has failed. Its write-ahead log must stay for the next start.
+            let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
+            return Err(error).context(FileSnafu { what: "syncing", path });
+        }
+        copied.context(StateStorageSnafu { what, path })
     }
 
     /// Copies the whole write-ahead log into the database, durably, and empties it, unless readers
@@ -271,6 +321,32 @@ mod tests {
 
     fn get(state: &SqliteState, key: &str) -> Option<Record> {
         SqliteView(&state.db).get(&Key::try_from(key).unwrap()).unwrap()
+    }
+
+    /// A reader of an old view holds the checkpoint back: the rest of the write-ahead log must stay.
+    #[test]
+    fn storage_state_keeps_everything_through_a_checkpoint_in_pieces() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.db");
+        schema::create(&path, &schema::tests::OWNER).unwrap();
+        let (mut state, _) = SqliteState::open(&path, false).unwrap();
+        let large = ["a", "b", "c", "d", "e"].map(|key| (key, Some(record(1 << 20))));
+        state.write(&flush(&large)).unwrap();
+        let reader = schema::open_read_only(&path).unwrap();
+        reader.execute_batch("BEGIN; SELECT count(*) FROM kv").unwrap();
+        state.write(&flush(&[("later", Some(record(10)))])).unwrap();
+        state.prepare_checkpoint().unwrap();
+        assert!(std::fs::metadata(&path).unwrap().len() > 5 << 20, "the database has the pages");
+        assert_eq!(SqliteView(&reader).get(&Key::try_from("later").unwrap()).unwrap(), None);
+        drop(reader);
+        state.checkpoint().unwrap();
+        assert_eq!(state.wal_bytes(), 0);
+        state.close().unwrap();
+        let (state, _) = SqliteState::open(&path, true).unwrap();
+        assert_eq!(
+            (get(&state, "e"), get(&state, "later")),
+            (Some(record(1 << 20)), Some(record(10)))
+        );
     }
 
     #[test]

@@ -30,6 +30,7 @@ pub fn tidy(
     current: &StateFile,
 ) -> Result<Option<MovedState>, StoreError> {
     let path = &current.path;
+    state.prepare_checkpoint()?;
     let emptied = match state.wal_bytes() > WAL_AT_REST_BYTES_MAX {
         true => state.checkpoint(),
         false => Ok(()),

@@ -1,0 +1,38 @@
+//! Sending a file that was written without a sync to its disk, piece by piece.
+//!
+//! One sync of 64 MiB keeps a disk busy for up to a second, and every write of the Raft log waits behind it. Promises that
+//! the disk gets [`WRITE_BACK_BYTES`] at a time, with rests while nobody hurries. Makes nothing durable: a sync follows,
+//! which finds little to do. Source: sync_file_range(2); other systems than Linux skip this.
+
+use std::fs::File;
+use std::io;
+
+/// Writes the changed pages of `file` to its disk.
+#[cfg(all(target_os = "linux", not(madsim)))]
+pub fn write_back(file: &File) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+
+    use crate::limits::WRITE_BACK_BYTES;
+
+    let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    let (bytes, mut pace) = (file.metadata()?.len(), super::pace());
+    for at in (0..bytes).step_by(WRITE_BACK_BYTES) {
+        // SAFETY: the call takes numbers alone, and `file` keeps the descriptor open.
+        let result = unsafe {
+            libc::sync_file_range(file.as_raw_fd(), at as _, WRITE_BACK_BYTES as _, flags)
+        };
+        if result != 0 {
+            let error = io::Error::last_os_error();
+            // Some sandboxes lack the call.
+            return if error.kind() == io::ErrorKind::Unsupported { Ok(()) } else { Err(error) };
+        }
+        pace();
+    }
+    Ok(())
+}
+
+/// Does nothing.
+#[cfg(not(all(target_os = "linux", not(madsim))))]
+pub fn write_back(_file: &File) -> io::Result<()> {
+    Ok(())
+}
