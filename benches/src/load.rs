@@ -41,6 +41,16 @@ pub fn get(client: Client, n: u64) -> Done {
     })
 }
 
+/// A conflict is an answer too, and rare here.
+pub fn get_then_transaction(client: Client, n: u64) -> Done {
+    Box::pin(async move {
+        let key = format!("key-{:012}", spread(n) % 100_000);
+        let seen = client.get(&key).await?;
+        client.transaction().read(&key, &seen).write(&key, [b'v'; 100]).commit().await?;
+        Ok(())
+    })
+}
+
 pub fn transfer(client: Client, n: u64) -> Done {
     Box::pin(async move {
         let from = spread(n) % ACCOUNTS;

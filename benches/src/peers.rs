@@ -17,7 +17,7 @@ use crate::{changes, load};
 const TURNS: usize = 3;
 
 /// The loads: their kind, the requests in flight or the watches, and the connections.
-const LOADS: [(&str, usize, usize); 10] = [
+const LOADS: [(&str, usize, usize); 12] = [
     ("put", 1, 1),
     ("put", 256, 1),
     ("put", 1_024, 1),
@@ -25,6 +25,8 @@ const LOADS: [(&str, usize, usize); 10] = [
     ("put", 1_000, 1_000),
     ("get", 1, 1),
     ("get", 256, 1),
+    ("txn", 1, 1),
+    ("txn", 256, 1),
     ("watch", 1, 1),
     ("watch", 100, 1),
     ("watch", 10_000, 10),
@@ -89,8 +91,15 @@ async fn on_aspen(
         [0.0, changes::until_told(&clients[0], watches).await?]
     } else {
         let each = clients.iter().cycle().take(count).cloned().collect();
-        let measured =
-            load::run_each(each, if kind == "put" { load::put } else { load::get }, time).await?;
+        let work = match kind {
+            "put" => load::put,
+            "txn" => load::get_then_transaction,
+            _ => load::get,
+        };
+        let measured = load::run_each(each, work, time).await?;
+        if connections > 1 {
+            load::print(kind, count, "Aspen, a connection each", &measured);
+        }
         [measured.rate, measured.p50.as_secs_f64() * 1e3]
     };
     join_all(clients.iter().map(Client::close)).await;

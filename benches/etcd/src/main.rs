@@ -1,6 +1,6 @@
 //! The client of etcd for `aspen-bench peers`: the loads of `benches/src/load.rs` over gRPC, on one thread.
 //!
-//! Usage: `etcd-load put|get|watch COUNT CONNECTIONS SECONDS ADDRESS...`. Asks the leader, as Aspen's client does, and
+//! Usage: `etcd-load put|get|txn|watch COUNT CONNECTIONS SECONDS ADDRESS...`. Asks the leader, as Aspen's client does, and
 //! prints `[rate, p50 in ms]`. The numbers of fields are those of etcd's `api/etcdserverpb/rpc.proto`.
 
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ fn main() -> Result<()> {
         let (begun, time) = (Instant::now(), Duration::from_secs(seconds.parse()?));
         let mut took = match &kind[..] {
             "watch" => watch(&all, &connect(leader).await?, count.parse()?).await?,
-            kind => closed_loop(&all, kind == "put", count.parse()?, time).await?,
+            kind => closed_loop(&all, kind, count.parse()?, time).await?,
         };
         let rate = took.len() as f64 / begun.elapsed().as_secs_f64();
         took.sort();
@@ -38,12 +38,13 @@ fn main() -> Result<()> {
 
 async fn closed_loop(
     all: &[Connection],
-    puts: bool,
+    kind: &str,
     count: u64,
     time: Duration,
 ) -> Result<Vec<Duration>> {
     let (begun, mut tasks) = (Instant::now(), JoinSet::<Result<_>>::new());
     for (first, connection) in (0..count).zip(all.iter().cycle().cloned()) {
+        let kind = kind.to_string();
         tasks.spawn(async move {
             let mut took = vec![];
             while begun.elapsed() < time {
@@ -51,9 +52,10 @@ async fn closed_loop(
                 let key =
                     format!("key-{:012}", (first + count * took.len() as u64) * 61_803 % 100_000);
                 let asked = Instant::now();
-                match puts {
-                    true => ask(&connection, "KV/Put", &[key.as_bytes(), &[b'v'; 100]]).await?,
-                    false => ask(&connection, "KV/Range", &[key.as_bytes()]).await?,
+                match &kind[..] {
+                    "put" => ask(&connection, "KV/Put", &[key.as_bytes(), &[b'v'; 100]]).await?,
+                    "txn" => get_then_transaction(&connection, key.as_bytes()).await?,
+                    _ => ask(&connection, "KV/Range", &[key.as_bytes()]).await?,
                 };
                 took.push(asked.elapsed());
             }
@@ -61,6 +63,26 @@ async fn closed_loop(
         });
     }
     Ok(tasks.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat())
+}
+
+/// Reads a key, and writes it unless it has changed since.
+async fn get_then_transaction(connection: &Connection, key: &[u8]) -> Result<BytesMut> {
+    let found = ask(connection, "KV/Range", &[key]).await?;
+    let mod_revision = match field(&found, 2) {
+        Ok(mut record) => {
+            // Its length.
+            decode_varint(&mut record)?;
+            decode_varint(&mut field(record, 3)?)?
+        }
+        Err(_) => 0,
+    };
+    let (mut compare, mut put) = (vec![], vec![]);
+    // The target 2 is the mod revision; the default relation is equality.
+    encoding::int32::encode(2, &2, &mut compare);
+    encoding::bytes::encode(3, &key.to_vec(), &mut compare);
+    encoding::uint64::encode(6, &mod_revision, &mut compare);
+    encoding::bytes::encode(2, &message(&[key, &[b'v'; 100]]), &mut put);
+    ask(connection, "KV/Txn", &[&compare, &put]).await
 }
 
 /// Returns the times from a put until all watches are told. The watches of a connection share a stream.

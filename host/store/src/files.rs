@@ -1,4 +1,5 @@
-//! Files whose changes survive a power cut: rename, delete and sync with their folder.
+//! Files whose changes survive a power cut: rename, delete and sync with their folder. Large files reach the disk in
+//! pieces, at a pace that leaves the disk and the cores to requests.
 //!
 //! Each error names the file and the operation. Leaves out the content of the files.
 

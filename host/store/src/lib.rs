@@ -19,7 +19,7 @@
 //! - `runtime`: openraft's runtime, workers and their threads; the simulation's clock
 //! - `types`: the types that openraft is told to use
 //! - `error`: errors of the disk, each with its remedy
-//! - `files`: changes of files that survive a power cut
+//! - `files`: changes of files that survive a power cut, and the pace of work on files
 //! - `log`: the Raft log in redb, its journal, and its one writer
 //! - `memtable`: sorted writes in memory
 //! - `state`: the file of a shard's state in SQLite
