@@ -17,6 +17,6 @@ pub use durable::{
     folder_of, publish, remove, remove_database, remove_folder, sync, sync_folder, sync_if_present,
 };
 pub use names::{names, with_suffix};
-pub use pace::{Hurry, pace};
+pub use pace::{Hurry, is_hurried, pace};
 pub use room::has_room;
 pub use write_back::write_back;

@@ -115,7 +115,7 @@ pub const LOG_COPY_PASSES_MAX: u32 = 16;
 
 /// Writes of the log, at least, from one that stores each shard's last committed entry to the next. A start
 /// applies up to the stored entry at once, and the rest when a leader says that it is committed.
-/// The system group does not wait so long (`log/request.rs`). The entry is stored only once the log holds it, so that a start
+/// The system group does not wait so long (`log/writer.rs`). The entry is stored only once the log holds it, so that a start
 /// never looks for missing entries.
 pub const LOG_COMMITTED_INTERVAL: u32 = 16;
 

@@ -17,6 +17,7 @@ use snafu::ResultExt;
 use crate::apply::{StateConfig, apply_entry};
 use crate::buffer::{BufferedState, LiveState};
 use crate::error::{StateStorageSnafu, StoreError, chain};
+use crate::files::Hurry;
 use crate::limits::MEMTABLE_BYTES_MAX;
 use crate::recovery;
 use crate::snapshot;
@@ -31,6 +32,8 @@ pub struct Replay {
     live: Arc<Mutex<LiveState>>,
     owner: Owner,
     router: ShardRouter,
+    /// Somebody waits for the replay.
+    _hurry: Hurry,
 }
 
 impl Replay {
@@ -46,7 +49,7 @@ impl Replay {
         let state = state.map_err(StateFileError::into_sqlite);
         let path = file.path();
         let state = state.context(StateStorageSnafu { what: "opening", path })?;
-        Ok(Replay { state, file, live, owner, router })
+        Ok(Replay { state, file, live, owner, router, _hurry: Hurry::begin() })
     }
 
     /// Returns the last applied entry.

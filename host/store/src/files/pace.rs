@@ -41,13 +41,18 @@ impl Drop for Hurry {
     }
 }
 
+/// Returns true while a [`Hurry`] exists.
+pub fn is_hurried() -> bool {
+    HURRIES.load(Ordering::Relaxed) > 0
+}
+
 /// Returns a function for one piece of work to call often. The function sleeps when a turn is over.
 pub fn pace() -> impl FnMut() + Send + 'static {
     let mut begun = Instant::now();
     move || {
         let now = Instant::now();
         // The simulation has one thread, and its work takes no time.
-        if cfg!(madsim) || now - begun < FILE_TURN || HURRIES.load(Ordering::Relaxed) > 0 {
+        if cfg!(madsim) || now - begun < FILE_TURN || is_hurried() {
             return;
         }
         let end = book_rest(&mut lock(&RESTS_END), begun, now);

@@ -1,8 +1,8 @@
 //! Sending a file that was written without a sync to its disk, piece by piece.
 //!
 //! One sync of 64 MiB keeps a disk busy for up to a second, and every write of the Raft log waits behind it. Promises that
-//! the disk gets [`WRITE_BACK_BYTES`] at a time, with rests while nobody hurries. Makes nothing durable: a sync follows,
-//! which finds little to do. Source: sync_file_range(2); other systems than Linux skip this.
+//! the disk gets [`WRITE_BACK_BYTES`] at a time, with rests, until somebody hurries: one sync of the rest is faster.
+//! Makes nothing durable: a sync follows. Source: sync_file_range(2); other systems than Linux skip this.
 
 use std::fs::File;
 use std::io;
@@ -16,7 +16,7 @@ pub fn write_back(file: &File) -> io::Result<()> {
 
     let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
     let (bytes, mut pace) = (file.metadata()?.len(), super::pace());
-    for at in (0..bytes).step_by(WRITE_BACK_BYTES) {
+    for at in (0..bytes).step_by(WRITE_BACK_BYTES).take_while(|_| !super::is_hurried()) {
         // SAFETY: the call takes numbers alone, and `file` keeps the descriptor open.
         let result = unsafe {
             libc::sync_file_range(file.as_raw_fd(), at as _, WRITE_BACK_BYTES as _, flags)

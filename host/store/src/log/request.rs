@@ -54,15 +54,7 @@ impl LogRequest {
     /// Returns the shard and the entries of a request that the journal can take: one that changes nothing but entries.
     pub fn for_journal(&self) -> Option<(ShardId, &[RaftEntry])> {
         let Self::Append { tail, entries, .. } = self else { return None };
-        let is_plain = !self.stores_committed() && lock(&tail.memory).promised.is_none();
-        is_plain.then_some((tail.shard, entries))
-    }
-
-    /// Returns true if the last committed entries are stored with this request: it is an append of the system group. A node
-    /// admits the members of the map that it has applied, and a start applies up to the stored entry. With an older one the
-    /// node would refuse the voters of its own log, and could never hear of a commit.
-    pub fn stores_committed(&self) -> bool {
-        matches!(self, Self::Append { tail, .. } if tail.shard == ShardId::SYSTEM)
+        lock(&tail.memory).promised.is_none().then_some((tail.shard, entries))
     }
 
     /// Tells the sender of an append that the journal has its entries.

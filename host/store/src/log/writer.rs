@@ -198,7 +198,10 @@ impl LogWriter {
         is_last: bool,
     ) -> Result<(), redb::Error> {
         self.since_committed += 1;
-        if !is_last && self.purging.is_empty() && self.write_to_journal(requests)? {
+        let needs_redb = is_last || !self.purging.is_empty();
+        if self.system_has_committed() {
+            self.since_committed = LOG_COMMITTED_INTERVAL;
+        } else if !needs_redb && self.write_to_journal(requests)? {
             requests.iter_mut().rev().for_each(LogRequest::answer_journaled);
             self.journaled.append(requests);
             return Ok(());
@@ -215,6 +218,14 @@ impl LogWriter {
             self.journal.restart();
         }
         Ok(())
+    }
+
+    /// Returns true if the system group has committed more than redb says. A node admits the members of the map that it
+    /// has applied, and a start applies up to the stored entry. With an old one the node would refuse the voters of its own
+    /// log, and could never hear of a commit.
+    fn system_has_committed(&self) -> bool {
+        let shards = lock(&self.shards);
+        shards.get(&ShardId::SYSTEM).is_some_and(|tail| lock(&tail.memory).committed_unsaved)
     }
 
     /// Writes the requests to the journal, if they are appends that fit. Returns true if so.
@@ -247,8 +258,7 @@ impl LogWriter {
             }
             self.purge_chunks(&mut entries)?;
         }
-        let is_due = is_last || self.since_committed >= LOG_COMMITTED_INTERVAL;
-        if is_due || requests.iter().any(LogRequest::stores_committed) {
+        if is_last || self.since_committed >= LOG_COMMITTED_INTERVAL {
             self.since_committed = 0;
             for (shard, committed) in self.unsaved_committed(requests) {
                 rows.set(shard, COMMITTED, encode(&committed));

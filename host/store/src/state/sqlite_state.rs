@@ -27,7 +27,7 @@ use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
 use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
 use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
-use crate::files::{sync_folder, sync_if_present, with_suffix, write_back};
+use crate::files::{is_hurried, sync_folder, sync_if_present, with_suffix, write_back};
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
 };
@@ -200,10 +200,11 @@ impl SqliteState {
             .context(FileSnafu { what: "syncing", path })
     }
 
-    /// Does the writes of a large checkpoint in pieces; [`Self::checkpoint`] then has little left to sync. The order is SQLite's
-    /// own: the write-ahead log is on disk before the database changes, and the database before that log begins anew.
+    /// Does the writes of a large checkpoint in pieces; [`Self::checkpoint`] then has little left to sync. Does nothing
+    /// in a hurry. The order is SQLite's own:
+    /// the write-ahead log is on disk before the database changes, and the database before that log begins anew.
     pub fn prepare_checkpoint(&mut self) -> Result<(), StoreError> {
-        if cfg!(madsim) || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
+        if cfg!(madsim) || is_hurried() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
         self.write_back_wal()?;
@@ -335,8 +336,10 @@ mod tests {
         let reader = schema::open_read_only(&path).unwrap();
         reader.execute_batch("BEGIN; SELECT count(*) FROM kv").unwrap();
         state.write(&flush(&[("later", Some(record(10)))])).unwrap();
-        state.prepare_checkpoint().unwrap();
-        assert!(std::fs::metadata(&path).unwrap().len() > 5 << 20, "the database has the pages");
+        // Other tests of this process may hurry.
+        while std::fs::metadata(&path).unwrap().len() < 5 << 20 {
+            state.prepare_checkpoint().unwrap();
+        }
         assert_eq!(SqliteView(&reader).get(&Key::try_from("later").unwrap()).unwrap(), None);
         drop(reader);
         state.checkpoint().unwrap();

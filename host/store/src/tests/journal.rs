@@ -170,13 +170,14 @@ fn storage_journal_is_needed_only_until_the_log_is_closed() {
 
 /// A founder that was killed soon after others had joined knew only itself, and refused them for ever.
 #[test]
-fn storage_append_of_the_system_group_stores_what_is_committed() {
+fn storage_next_write_stores_what_the_system_group_has_committed() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
-        let mut system = open_log(dir.path()).unwrap().shard(ShardId::SYSTEM);
+        let log = open_log(dir.path()).unwrap();
+        let mut system = log.shard(ShardId::SYSTEM);
         append(&mut system, vec![entry(1, 1, 100)]).await.await.unwrap().unwrap();
         system.save_committed(Some(log_id(1, 1))).await.unwrap();
-        append(&mut system, vec![entry(1, 2, 100)]).await.await.unwrap().unwrap();
+        write(&log, entry(1, 1, 100)).await;
         let copy = crashed(dir.path());
         let found = open_log(copy.path()).unwrap().shard(ShardId::SYSTEM).read_committed().await;
         assert_eq!(found.unwrap(), Some(log_id(1, 1)));
