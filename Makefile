@@ -75,9 +75,13 @@ ifdef BASE
 	rm -rf target/base/source && mkdir -p target/base/source
 	git archive $(BASE) | tar xm -C target/base/source
 	cd target/base/source && $(CARGO) build --target-dir .. --profile dist --workspace --bin aspen --bin aspen-bench
+	@# An earlier build may refuse the functions of today: it runs among its own examples.
+	mkdir -p target/base/source/target
+	printf '#!/bin/sh\ncd target/base/source && exec ../dist/aspen-bench "$$@"\n' > target/base/bench
+	chmod +x target/base/bench
 endif
 	$(CARGO) build --profile dist --workspace --lib --bin aspen --bin aspen-bench
-	target/dist/aspen-bench $(if $(BASE),--base target/base/dist/aspen-bench) $(PARTS)
+	target/dist/aspen-bench $(if $(BASE),--base target/base/bench) $(PARTS)
 
 ## package: a package for Debian and its like, with the program as for production, in target/
 package:
