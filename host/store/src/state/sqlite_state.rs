@@ -201,8 +201,8 @@ impl SqliteState {
     }
 
     /// Does the writes of a large checkpoint in pieces; [`Self::checkpoint`] then has little left to sync. Does nothing
-    /// in a hurry. The order is SQLite's own:
-    /// the write-ahead log is on disk before the database changes, and the database before that log begins anew.
+    /// in a hurry. The order is SQLite's own: the write-ahead log is on disk before the database changes, and the database
+    /// before that log begins anew.
     pub fn prepare_checkpoint(&mut self) -> Result<(), StoreError> {
         if cfg!(madsim) || is_hurried() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
