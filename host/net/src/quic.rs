@@ -173,6 +173,10 @@ impl Transport for IrohTransport {
     fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {
         self.core.links.live(*peer, purpose).map_or(0, |link| link.packets())
     }
+
+    fn round_trip(&self, peer: &PeerAddr, purpose: Purpose) -> Duration {
+        self.core.links.live(*peer, purpose).map_or(Duration::ZERO, |link| link.round_trip())
+    }
 }
 
 impl Core {

@@ -44,6 +44,12 @@ pub trait Transport: Send + Sync + 'static {
     fn packets_from(&self, _peer: &PeerAddr, _purpose: Purpose) -> u64 {
         0
     }
+
+    /// Returns the smoothed time from a packet to its acknowledgement (RFC 9002, section 5.3); queues at both ends count.
+    /// Zero without a connection, and for a transport that does not measure.
+    fn round_trip(&self, _peer: &PeerAddr, _purpose: Purpose) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The other end of a connection.

@@ -66,6 +66,15 @@ async fn a_request_that_hangs_delays_no_other() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn a_connection_knows_its_round_trip() {
+    let (server, client) = (server(&Script::new(None)).await, client().await);
+    let round_trip = || client.round_trip(&server.local(), Purpose::Client);
+    assert_eq!(round_trip(), Duration::ZERO);
+    ask(&client, server.local(), Purpose::Client, b"x").await.unwrap();
+    assert!(round_trip() > Duration::ZERO);
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
 async fn a_deadline_passes_and_the_stream_goes_on() {
     let script = Script::new(None);
     let (server, client) = (server(&script).await, client().await);

@@ -75,6 +75,10 @@ impl Transport for LocalTransport {
         self.transport.left()
     }
 
+    fn round_trip(&self, peer: &PeerAddr, purpose: Purpose) -> Duration {
+        self.transport.round_trip(peer, purpose)
+    }
+
     fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {
         if peer.id == self.own.id {
             // The node lives as long as this process.

@@ -27,6 +27,9 @@ use super::{Attempt, Link, silent};
 /// The time without a packet after which a leader is silent: less than the shortest election.
 const SILENT_AFTER: Duration = Duration::from_millis(500);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < SILENT_AFTER.as_millis());
+/// Round trips that are added to [`SILENT_AFTER`]. A packet of a leader that is far away or overloaded comes late. Clients
+/// that doubt such a leader connect to all other nodes, and their handshakes overload those too.
+const SILENT_ROUND_TRIPS: u32 = 8;
 /// The pause between two looks for packets, and the first between two rounds of questions, which doubles up to
 /// [`ASK_PAUSE_MAX`].
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -72,7 +75,8 @@ impl Link {
             if now != before {
                 (heard, before) = (Instant::now(), now);
             }
-            let is_silent = heard.elapsed() >= SILENT_AFTER;
+            let round_trip = self.transport.round_trip(leader, Purpose::Client);
+            let is_silent = heard.elapsed() >= SILENT_AFTER + round_trip * SILENT_ROUND_TRIPS;
             let is_succeeded = || is_silent && self.table().has_other_leader(shard, leader);
             let mut pause = LOOK_EVERY;
             if is_silent
@@ -136,6 +140,7 @@ mod tests {
         nodes: [PeerAddr; 2],
         begun: Instant,
         is_first_dead: bool,
+        round_trip: Duration,
         asked_second: Mutex<usize>,
     }
 
@@ -184,19 +189,24 @@ mod tests {
 
         fn packets_from(&self, _: &PeerAddr, _: Purpose) -> u64 {
             let alive = if self.is_first_dead { Duration::ZERO } else { self.begun.elapsed() };
-            (alive.as_millis() / KEEP_ALIVE_INTERVAL.as_millis()) as u64
+            (alive.as_millis() / (KEEP_ALIVE_INTERVAL + self.round_trip).as_millis()) as u64
+        }
+
+        fn round_trip(&self, _: &PeerAddr, _: Purpose) -> Duration {
+            self.round_trip
         }
     }
 
     /// Asks the first node as the leader; returns the time, the questions to the second, and `repeated`.
-    async fn ask(is_first_dead: bool) -> (Duration, usize, bool) {
+    async fn ask(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
         let node = |port| {
             let id = Secret::generate().public();
             PeerAddr { id, addr: SocketAddr::from(([127, 0, 0, 1], port)).into() }
         };
         let (nodes, begun) = ([node(1), node(2)], Instant::now());
         let asked_second = Mutex::new(0);
-        let transport = Arc::new(TwoNodes { nodes, begun, is_first_dead, asked_second });
+        let transport =
+            Arc::new(TwoNodes { nodes, begun, is_first_dead, round_trip, asked_second });
         let (limit, attempt) = (Duration::from_secs(30), Duration::from_secs(5));
         let link = Link::new(transport.clone(), nodes.to_vec(), limit, attempt);
         link.table().note_leads(&nodes[0], &[SHARD]);
@@ -208,15 +218,18 @@ mod tests {
     /// Before, a client waited for the end of the connection, or of its attempt.
     #[tokio::test(start_paused = true)]
     async fn client_leaves_a_dead_leader_once_another_leads() {
-        let (time, asked, repeated) = ask(true).await;
+        let (time, asked, repeated) = ask(true, Duration::ZERO).await;
         assert!(time >= ELECTED_AFTER && time < ELECTED_AFTER + 2 * ASK_PAUSE_MAX, "{time:?}");
         assert!(asked > 1 && repeated, "asked {asked} times");
     }
 
+    /// Before, a long round trip made the leader count as silent.
     #[tokio::test(start_paused = true)]
     async fn client_stays_with_a_slow_leader_that_lives() {
-        let (time, asked, repeated) = ask(false).await;
-        assert!(time >= ANSWERS_AFTER, "{time:?}");
-        assert_eq!((asked, repeated), (0, false));
+        for round_trip in [Duration::ZERO, Duration::from_millis(300)] {
+            let (time, asked, repeated) = ask(false, round_trip).await;
+            assert!(time >= ANSWERS_AFTER, "{time:?}");
+            assert_eq!((asked, repeated), (0, false), "{round_trip:?}");
+        }
     }
 }

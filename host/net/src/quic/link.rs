@@ -102,6 +102,12 @@ impl Link {
         self.connection.stats().udp_rx.datagrams
     }
 
+    /// Returns the round trip of the fastest path.
+    pub fn round_trip(&self) -> Duration {
+        let paths = self.connection.paths();
+        paths.iter().map(|path| path.rtt()).min().unwrap_or_default()
+    }
+
     /// Returns true if no call can succeed any more.
     pub fn has_ended(&self) -> bool {
         lock(&self.calls).end.is_some()

@@ -40,4 +40,8 @@ impl Transport for MemberTransport {
     fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {
         self.wire.packets_from(&self.access.present(peer), purpose)
     }
+
+    fn round_trip(&self, peer: &PeerAddr, purpose: Purpose) -> Duration {
+        self.wire.round_trip(&self.access.present(peer), purpose)
+    }
 }
