@@ -8,6 +8,7 @@ mod durable;
 mod names;
 mod pace;
 mod room;
+mod shrink;
 #[cfg(madsim)]
 pub mod sim_files;
 mod write_back;
@@ -17,6 +18,7 @@ pub use durable::{
     folder_of, publish, remove, remove_database, remove_folder, sync, sync_folder, sync_if_present,
 };
 pub use names::{names, with_suffix};
-pub use pace::{Hurry, is_hurried, pace};
+pub use pace::{Hurry, hurry_for, is_hurried, note_backlog, pace};
 pub use room::has_room;
+pub use shrink::DoomedFile;
 pub use write_back::write_back;

@@ -42,6 +42,9 @@ pub const FILE_SYNC_INTERVAL: Duration = Duration::from_millis(20);
 #[cfg(all(target_os = "linux", not(madsim)))]
 pub const WRITE_BACK_BYTES: usize = 512 << 10;
 
+/// Bytes of a deleted file that are freed at a time: less than a millisecond of work.
+pub const SHRINK_BYTES: u64 = 4 << 20;
+
 /// A turn of work on a state's file that nobody waits for: a request that finds the core taken loses no more.
 pub const FILE_TURN: Duration = Duration::from_micros(250);
 
@@ -51,8 +54,20 @@ pub const FILE_REST_FACTOR: u32 = 9;
 /// The longest turn that counts for a rest. A longer one was a commit or a sync, which mostly waits for the disk.
 pub const FILE_TURN_MAX: Duration = Duration::from_millis(2);
 
-/// Instructions of SQLite between two looks at the end of a turn: those of some ten rows.
-pub const FILE_LOOK_INSTRUCTIONS: i32 = 200;
+/// Instructions of SQLite between two looks at the end of a turn: those of a row or two, for a row may have 1 MiB.
+pub const FILE_LOOK_INSTRUCTIONS: i32 = 10;
+
+/// Bytes that may pile up in [`BACKLOG_WINDOW`] behind work on files that rests: such work keeps up with this rate.
+pub const BACKLOG_BYTES: usize = 1 << 20;
+
+/// The time in which [`BACKLOG_BYTES`] are counted.
+pub const BACKLOG_WINDOW: Duration = Duration::from_secs(1);
+
+/// The time without rests after each [`BACKLOG_BYTES`] that came sooner: from 4 MiB a second on nothing rests.
+pub const BACKLOG_HURRY: Duration = Duration::from_millis(250);
+
+/// The time without rests after another replica has asked for a snapshot: it asks again each second.
+pub const SNAPSHOT_HURRY: Duration = Duration::from_secs(2);
 
 // The Raft log.
 
@@ -144,7 +159,7 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 /// the same bound once more; those that a watch has read are also kept decoded.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
-/// Work on the file rests no more when the next memtable has this part of its bound: the other three quarters leave
+/// Writes count as a backlog of the work on the file when the next memtable has this part of its bound: the other three quarters leave
 /// the work time to end before apply has to wait.
 pub const HURRY_PART: usize = 4;
 

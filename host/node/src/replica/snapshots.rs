@@ -60,7 +60,7 @@ impl Replica {
                 let current = self.raft.get_snapshot().await.map_err(|error| error.to_string())?;
                 let reaches = |it: &Snapshot| it.meta.last_log_id.index() >= Some(at_least);
                 let Some(current) = current.filter(reaches) else {
-                    self.reader.want_snapshot();
+                    self.reader.need_snapshot();
                     let asked = self.raft.trigger().snapshot().await;
                     return asked.map(|()| None).map_err(|error| error.to_string());
                 };

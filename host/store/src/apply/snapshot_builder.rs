@@ -14,7 +14,7 @@ use openraft::storage::RaftSnapshotBuilder;
 
 use super::worker_handle::WorkerHandle;
 use crate::error::StoreError;
-use crate::files::Hurry;
+use crate::files::{DoomedFile, Hurry};
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};
@@ -25,6 +25,8 @@ use crate::types::TypeConfig;
 /// Builds a snapshot of one shard.
 pub struct SnapshotBuilder {
     pub(super) handle: Weak<WorkerHandle>,
+    /// True if Raft cannot go on without the snapshot. Other snapshots rest between their steps (`files/pace.rs`).
+    pub(super) is_awaited: bool,
 }
 
 impl SnapshotBuilder {
@@ -39,12 +41,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let handle = self.handle()?;
         let shared = handle.shared.clone();
-        // The log grows until the snapshot is made.
-        let hurry = Hurry::begin();
+        let hurry = self.is_awaited.then(Hurry::begin);
+        shared.snapshot_due.set_copying(true);
         let copying = shared.copying.lock().await;
         let begun = shared.snapshot_due.begun();
         handle.request(|done| ApplyRequest::Flush { done }).await??;
-        drop(hurry);
         let copy = |shared: &Shared| {
             let (path, begun) = (lock(&shared.live).file.path.clone(), Instant::now());
             let built = shared.snapshots.build(&path)?;
@@ -53,14 +54,17 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             Ok(built)
         };
         let built = on_disk(&shared, copy).await?;
-        drop((copying, handle));
+        shared.snapshot_due.set_copying(false);
+        drop((copying, handle, hurry));
         shared.confirmation.of(built.meta.last_log_id.index().unwrap_or(0)).await;
         // Held until the snapshot is in its place: nobody opens the folder meanwhile.
         let _handle = self.handle()?;
         let adopt = move |shared: &Shared| {
+            let old = shared.snapshots.current().map(|old| DoomedFile::hold(&old.snapshot.path));
             let current = shared.snapshots.adopt(built)?;
             lock(&shared.live).status.snapshot = current.meta.last_log_id;
             shared.snapshot_due.made(begun);
+            old.into_iter().for_each(DoomedFile::shrink);
             Ok(current)
         };
         on_disk(&shared, adopt).await

@@ -175,11 +175,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let shared = &self.handle.shared;
         let is_due = force || shared.snapshot_due.take(shared.used_bytes());
-        is_due.then(|| SnapshotBuilder { handle: Arc::downgrade(&self.handle) })
+        is_due.then(|| SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: force })
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { handle: Arc::downgrade(&self.handle) }
+        SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: true }
     }
 
     async fn install_snapshot(

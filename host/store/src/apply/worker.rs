@@ -20,6 +20,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher};
 use crate::error::chain;
+use crate::files::{Hurry, note_backlog};
 use crate::limits::HURRY_PART;
 use crate::recovery;
 use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
@@ -89,7 +90,13 @@ impl ApplyWorker {
                     entries.iter().map(|it| crate::types::weight(&it.0)).sum(),
                 )
                 .await;
-                (self.guarded(|worker| worker.apply(entries, replies)), done)
+                let before = self.state.unwritten_bytes();
+                let applied = self.guarded(|worker| worker.apply(entries, replies));
+                let unwritten = self.state.unwritten_bytes();
+                if self.flusher.is_running() && unwritten >= self.memtable_bytes_max / HURRY_PART {
+                    note_backlog(unwritten.saturating_sub(before));
+                }
+                (applied, done)
             }
             ApplyRequest::Install { snapshot, done } => {
                 while self.flusher.is_running() {
@@ -170,9 +177,6 @@ impl ApplyWorker {
     fn flush_if_due(&mut self) {
         let is_due = self.is_full() || !self.next_flush_waiters.is_empty();
         if self.flusher.is_running() {
-            if self.state.unwritten_bytes() >= self.memtable_bytes_max / HURRY_PART {
-                self.flusher.hurry();
-            }
             return;
         }
         if !is_due {
@@ -214,7 +218,7 @@ impl ApplyWorker {
 
     /// Waits for the end of the flush that runs. Other work on the file gives way.
     async fn flush_ends(&mut self) {
-        self.flusher.hurry();
+        let _hurry = Hurry::begin();
         self.flusher.interrupt();
         let flushed = self.flusher.finished().await;
         self.flushed(flushed);

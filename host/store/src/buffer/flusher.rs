@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::files::{self, Hurry, pace};
+use crate::files::{self, DoomedFile, pace};
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
 use crate::state::{Flush, MovedState, SqliteState, StateFile, tidy};
@@ -73,7 +73,6 @@ struct RunningTask {
     /// Does the same for work that has not begun: SQLite forgets an interrupt while no statement runs.
     is_interrupted: Arc<AtomicBool>,
     done: oneshot::Receiver<(SqliteState, io::Result<FileResult>)>,
-    hurry: Option<Hurry>,
 }
 
 impl Flusher {
@@ -123,23 +122,12 @@ impl Flusher {
         let (sender, done) = oneshot::channel();
         self.begun = Instant::now();
         let is_interrupted = Arc::<AtomicBool>::default();
-        self.running = Some(RunningTask {
-            interrupt,
-            is_interrupted: is_interrupted.clone(),
-            done,
-            hurry: None,
-        });
+        self.running =
+            Some(RunningTask { interrupt, is_interrupted: is_interrupted.clone(), done });
         if let Some(file) = self.file.take() {
             // It cannot be full, for one task runs at a time. If nobody receives, `done` says so.
             let _: Result<(), _> =
                 self.tasks.try_send(FileTask { file, work, is_interrupted, done: sender });
-        }
-    }
-
-    /// Lets the work that runs go on without rests: somebody needs the file soon.
-    pub fn hurry(&mut self) {
-        if let Some(running) = &mut self.running {
-            running.hurry.get_or_insert_with(Hurry::begin);
         }
     }
 
@@ -222,7 +210,9 @@ impl FileTask {
             FileWork::Remove(old) => {
                 let path = old.path().to_path_buf();
                 drop(old);
+                let doomed = DoomedFile::hold(&path);
                 let removed = files::remove_database(&path).map(|()| FileResult::Tidied);
+                doomed.shrink();
                 (file, removed, FlushedWrites::default())
             }
         };

@@ -1,22 +1,24 @@
-//! The pace of work on a state's file while nobody waits for that work.
+//! The pace of work on large files while nobody waits for that work: flushes, snapshots, and copies that give room back.
 //!
 //! ```text
 //! flush    w.........w.........w.........wwwwwwwww        w: work   .: rest
-//! apply    batch      batch      batch   | the next memtable is half full
+//! apply    batch      batch      batch   | writes pile up quickly
 //! ```
 //!
 //! A request passes from thread to thread some forty times, and each pass waits while a flush has the core. So flushes work
 //! in short turns, and rest in between. A lower priority could not be taken back when apply needs the flush.
 //!
 //! Promises that all such work of a process together takes a small share of one core, and that nothing rests while a [`Hurry`]
-//! exists: a resting flush holds a thread that the hurried one may need. Leaves out when work is hurried (`apply/worker.rs`,
-//! `apply/snapshot_builder.rs`).
+//! exists or writes pile up quickly: a resting flush holds a thread that the hurried one may need. The rests begin again soon after
+//! a burst of writes. Leaves out which writes pile up (`apply/worker.rs`, `snapshot/due.rs`, `log/exchange.rs`).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crate::limits::{FILE_REST_FACTOR, FILE_TURN, FILE_TURN_MAX};
+use crate::limits::{
+    BACKLOG_BYTES, BACKLOG_HURRY, BACKLOG_WINDOW, FILE_REST_FACTOR, FILE_TURN, FILE_TURN_MAX,
+};
 use crate::sync::lock;
 
 /// The number of [`Hurry`] values in this process.
@@ -24,6 +26,32 @@ static HURRIES: AtomicUsize = AtomicUsize::new(0);
 
 /// The end of the latest rest of all threads.
 static RESTS_END: Mutex<Option<Instant>> = Mutex::new(None);
+
+/// The end of a hurry that ends by itself.
+static HURRY_END: Mutex<Option<Instant>> = Mutex::new(None);
+
+static BACKLOG: Mutex<Backlog> = Mutex::new(Backlog { since: None, bytes: 0 });
+
+/// The bytes that have piled up lately.
+struct Backlog {
+    since: Option<Instant>,
+    bytes: usize,
+}
+
+impl Backlog {
+    /// Adds bytes; returns true each time that [`BACKLOG_BYTES`] have come within [`BACKLOG_WINDOW`].
+    fn add(&mut self, bytes: usize, now: Instant) -> bool {
+        if self.since.is_none_or(|since| now > since + BACKLOG_WINDOW) {
+            *self = Backlog { since: Some(now), bytes: 0 };
+        }
+        self.bytes += bytes;
+        let is_quick = self.bytes >= BACKLOG_BYTES;
+        if is_quick {
+            self.since = None;
+        }
+        is_quick
+    }
+}
 
 /// Keeps all work on files from resting, until it is dropped.
 pub struct Hurry(());
@@ -41,9 +69,22 @@ impl Drop for Hurry {
     }
 }
 
-/// Returns true while a [`Hurry`] exists.
+/// Keeps all work on files from resting for this time.
+pub fn hurry_for(time: Duration) {
+    let mut end = lock(&HURRY_END);
+    *end = (*end).max(Some(Instant::now() + time));
+}
+
+/// Notes writes that take memory or disk until some work on a file ends. Many of them in a short time hurry that work.
+pub fn note_backlog(bytes: usize) {
+    if lock(&BACKLOG).add(bytes, Instant::now()) {
+        hurry_for(BACKLOG_HURRY);
+    }
+}
+
+/// Returns true if work on files must not rest now.
 pub fn is_hurried() -> bool {
-    HURRIES.load(Ordering::Relaxed) > 0
+    HURRIES.load(Ordering::Relaxed) > 0 || lock(&HURRY_END).is_some_and(|end| Instant::now() < end)
 }
 
 /// Returns a function for one piece of work to call often. The function sleeps when a turn is over.
@@ -52,11 +93,13 @@ pub fn pace() -> impl FnMut() + Send + 'static {
     move || {
         let now = Instant::now();
         // The simulation has one thread, and its work takes no time.
-        if cfg!(madsim) || now - begun < FILE_TURN || is_hurried() {
+        if cfg!(madsim) || now - begun < FILE_TURN {
             return;
         }
-        let end = book_rest(&mut lock(&RESTS_END), begun, now);
-        std::thread::sleep(end - now);
+        if !is_hurried() {
+            let end = book_rest(&mut lock(&RESTS_END), begun, now);
+            std::thread::sleep(end - now);
+        }
         begun = Instant::now();
     }
 }
@@ -70,6 +113,15 @@ fn book_rest(rests_end: &mut Option<Instant>, begun: Instant, now: Instant) -> I
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backlog_hurries_only_while_it_grows_quickly() {
+        let (begun, mut backlog) = (Instant::now(), Backlog { since: None, bytes: 0 });
+        let mut add =
+            |windows: u32| backlog.add(BACKLOG_BYTES / 2, begun + windows * BACKLOG_WINDOW);
+        assert_eq!([0, 0, 0, 1].map(&mut add), [false, true, false, true]);
+        assert_eq!([1, 3, 5, 7].map(&mut add), [false; 4]);
+    }
 
     #[test]
     fn rests_of_threads_follow_each_other_and_are_bounded() {

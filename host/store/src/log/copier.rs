@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 use super::folder::LogFolder;
 use super::request::LogRequest;
 use super::tables::{BOUNDS, ENTRIES, META, PIECES};
+use crate::files::{DoomedFile, Hurry, pace};
 use crate::limits::{LOG_COPY_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES};
 use crate::runtime::{Worker, spawn_worker};
 
@@ -37,7 +38,7 @@ pub enum CopyTask {
     /// Copies these changes as of `view` to the copy, which is made if none exists yet.
     Copy { view: ReadTransaction, changes: Changes, copy: Option<Database> },
     /// Closes a file that a copy has replaced, which takes long if the file was large.
-    Close(Arc<Database>),
+    Close(Arc<Database>, Option<DoomedFile>),
 }
 
 /// Time between two looks whether somebody still reads a file that is to be closed.
@@ -74,12 +75,13 @@ impl Copier {
                     CopyTask::Copy { view, changes, copy } => {
                         copy_to_new(&*folder, &view, &changes, copy, &is_stopped)
                     }
-                    CopyTask::Close(old) => {
+                    CopyTask::Close(old, file) => {
                         // A read that began before is on another thread, and short; it need not close the file.
                         while Arc::strong_count(&old) > 1 {
                             std::thread::sleep(CLOSE_WAIT);
                         }
                         drop(old);
+                        file.into_iter().for_each(DoomedFile::shrink);
                         continue;
                     }
                 };
@@ -95,6 +97,7 @@ impl Copier {
     /// Ends the copier, in the middle of a copy too. A worker must not wait for another by dropping it.
     pub async fn end(self) {
         let Self { tasks, stops, worker } = self;
+        let _hurry = Hurry::begin();
         drop((tasks, stops));
         worker.join().await;
     }
@@ -162,7 +165,7 @@ pub fn copy_entries(
     let shard = shard.get();
     let (entries, pieces) = (view.open_table(ENTRIES)?, view.open_table(PIECES)?);
     let mut rows = entries.range((shard, from)..=(shard, u64::MAX))?.peekable();
-    let mut is_first = true;
+    let (mut is_first, mut pace) = (true, pace());
     while is_first || rows.peek().is_some() {
         let transaction = pass.begin(copy)?;
         {
@@ -189,6 +192,9 @@ pub fn copy_entries(
         }
         transaction.commit()?;
         is_first = false;
+        if let Pass::Background(_) = pass {
+            pace();
+        }
     }
     Ok(())
 }

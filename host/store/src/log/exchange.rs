@@ -15,8 +15,10 @@ use tokio::sync::mpsc;
 use super::copier::{Changes, Copier, CopyTask, Pass, copy_bounds, copy_entries};
 use super::folder::LogFolder;
 use super::request::LogRequest;
+use super::tail::cost;
 use super::tail::{ShardTail, ShardTails};
 use crate::error::{StoreError, chain};
+use crate::files::{DoomedFile, note_backlog};
 use crate::limits::{LOG_COPY_PASSES_MAX, LOG_COPY_REST_MAX, LOG_WASTE_BYTES_MAX};
 use crate::sync::lock;
 
@@ -46,6 +48,8 @@ pub struct Exchange {
     pub writer: mpsc::WeakSender<LogRequest>,
     pub copier: Option<Copier>,
     pub copying: Option<Copying>,
+    /// The file that a copy has just replaced.
+    pub replaced: Option<DoomedFile>,
 }
 
 /// A copy that is being made.
@@ -84,6 +88,7 @@ impl Exchange {
                 *first = from.min(*first);
             }
             match request {
+                LogRequest::Append { entries, .. } => note_backlog(entries.iter().map(cost).sum()),
                 LogRequest::Purge { tail, upto } => {
                     let last = purges.entry(tail.shard).or_default();
                     *last = upto.index.max(*last);
@@ -124,14 +129,15 @@ impl Exchange {
             Err(error) => Err(error),
         };
         let Some(copy) = self.give_up_on(finished).flatten() else { return Ok(None) };
+        self.replaced = self.folder.hold();
         self.folder.publish_copy()?;
         Ok(self.copying.take().map(|copying| (copy, copying.purges)))
     }
 
     /// Closes a file that was exchanged.
-    pub fn close(&self, old: Arc<Database>) {
+    pub fn close(&mut self, old: Arc<Database>) {
         if let Some(copier) = &self.copier {
-            copier.send(CopyTask::Close(old));
+            copier.send(CopyTask::Close(old, self.replaced.take()));
         }
     }
 
@@ -192,6 +198,7 @@ mod tests {
             bounds: CopyBounds::default(),
             writer: mpsc::channel(1).0.downgrade(),
             copier: None,
+            replaced: None,
             copying: Some(Copying { changes: Changes::new(), purges: Purges::new(), passes: 0 }),
         };
         let tail = ShardTail::new(SHARD, Tail::stored(None, None, None, None, None));

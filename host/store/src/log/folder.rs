@@ -13,7 +13,7 @@ use redb::{Builder, Database, DatabaseError};
 
 use super::journal::JournalFile;
 use crate::error::{StoreError, chain};
-use crate::files;
+use crate::files::{self, DoomedFile};
 
 /// The files of one log.
 pub trait LogFolder: Send + Sync + 'static {
@@ -28,6 +28,11 @@ pub trait LogFolder: Send + Sync + 'static {
 
     /// Makes an empty copy, in place of an earlier one.
     fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
+
+    /// Holds the log's file before a copy replaces it.
+    fn hold(&self) -> Option<DoomedFile> {
+        None
+    }
 
     /// Gives the copy the name of the log. After an error a start finds the one or the other.
     fn publish_copy(&self) -> Result<(), StoreError>;
@@ -96,6 +101,10 @@ impl LogFolder for LogFile {
         std::fs::set_permissions(self.copy(), std::fs::metadata(&self.0)?.permissions())?;
         files::sync(&self.copy()).map_err(as_io)?;
         Ok(copy)
+    }
+
+    fn hold(&self) -> Option<DoomedFile> {
+        Some(DoomedFile::hold(&self.0))
     }
 
     fn publish_copy(&self) -> Result<(), StoreError> {

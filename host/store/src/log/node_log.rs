@@ -158,6 +158,7 @@ impl Log {
             writer: sender.downgrade(),
             copier: None,
             copying: None,
+            replaced: None,
         });
         let writer = LogWriter {
             db,

@@ -147,7 +147,7 @@ impl LogWriter {
         let copy = Arc::new(copy);
         *lock(&self.open) = Some(copy.clone());
         let old = std::mem::replace(&mut self.db, copy);
-        if let Some(exchange) = &self.exchange {
+        if let Some(exchange) = &mut self.exchange {
             exchange.close(old);
         }
         for (shard, upto) in purges {

@@ -18,7 +18,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::buffer::{BufferedState, Status};
 use crate::error::{StoreError, chain};
-use crate::limits::STATE_WASTE_BYTES_MAX;
+use crate::files::{Hurry, hurry_for};
+use crate::limits::{SNAPSHOT_HURRY, STATE_WASTE_BYTES_MAX};
 use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyRequest, CallObserver, Shared};
 use crate::runtime::Runtime;
@@ -136,6 +137,12 @@ impl StateReader {
         self.shared.snapshot_due.want();
     }
 
+    /// Does as [`Self::want_snapshot`] for another replica that waits: the snapshot is made at full speed.
+    pub fn need_snapshot(&self) {
+        self.want_snapshot();
+        hurry_for(SNAPSHOT_HURRY);
+    }
+
     /// Lets every later snapshot wait until its last entry is confirmed ([`Self::confirm`]).
     pub fn await_confirmations(&self) {
         self.shared.confirmation.begin();
@@ -237,6 +244,8 @@ impl StateReader {
     /// Waits until the state machine was dropped and its file is closed: then its folder may be
     /// opened again. The caller drops the [`crate::Raft`] or shuts it down before.
     pub async fn closed(&self) {
+        // A snapshot may be in the making.
+        let _hurry = Hurry::begin();
         self.worker.closed().await;
         self.shared.close_idle();
     }

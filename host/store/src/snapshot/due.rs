@@ -9,6 +9,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::files::note_backlog;
 use crate::limits::SMALL_STATE_BYTES;
 
 /// The reasons for the next snapshot of one shard.
@@ -17,11 +18,15 @@ pub struct SnapshotDue {
     /// Bytes of the entries applied since the last snapshot; those before a restart are not counted.
     log_bytes: AtomicU64,
     wanted: AtomicBool,
+    is_copying: AtomicBool,
 }
 
 impl SnapshotDue {
-    /// Counts applied entries of this size.
+    /// Counts applied entries of this size. While a snapshot is copied they are its backlog: the log grows by them.
     pub fn applied(&self, bytes: u64) {
+        if self.is_copying.load(Ordering::Relaxed) {
+            note_backlog(bytes as usize);
+        }
         self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -40,6 +45,11 @@ impl SnapshotDue {
     /// Returns the counted bytes that a snapshot which begins now contains, for [`Self::made`].
     pub fn begun(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the copy of the state to a snapshot begins, or has ended.
+    pub fn set_copying(&self, is_copying: bool) {
+        self.is_copying.store(is_copying, Ordering::Relaxed);
     }
 
     /// Notes that the snapshot is complete which began with `begun` counted bytes. A caller that asked for one

@@ -52,7 +52,11 @@ impl SnapshotFile {
         let bytes = file.metadata().context(FileSnafu { what, path })?.len();
         let path = path.to_path_buf();
         let mut sealed = Self { path, bytes, checksum: [0; 32], file: Arc::new(file) };
-        sealed.checksum = sealed.each_chunk(|_| Ok(()))?;
+        let mut pace = files::pace();
+        sealed.checksum = sealed.each_chunk(|_| {
+            pace();
+            Ok(())
+        })?;
         Ok(sealed)
     }
 

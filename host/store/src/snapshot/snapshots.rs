@@ -21,6 +21,7 @@ use super::manifest::{self, NAME, NEW_NAME};
 use super::receiver::SnapshotReceiver;
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files;
+use crate::limits::FILE_LOOK_INSTRUCTIONS;
 use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
 use crate::sync::lock;
 use crate::types::{LogId, SnapshotMeta};
@@ -77,7 +78,13 @@ impl Snapshots {
     pub fn build(&self, from: &Path) -> Result<Snapshot, StoreError> {
         let path = self.fresh("snapshot");
         let vacuum = || -> Result<SnapshotMeta, StateFileError> {
-            let db = state::open_read_only(from)?;
+            let mut db = state::open_read_only(from)?;
+            let mut pace = files::pace();
+            let look = move || {
+                pace();
+                false
+            };
+            db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look))?;
             // A copy in order of keys, without gaps; it also reads, and so proves, every page.
             db.execute("VACUUM INTO ?1", [path.to_string_lossy()])?;
             state::close(db)?;

@@ -1,0 +1,81 @@
+//! Giving the room of a large file back, piece by piece.
+//!
+//! Deleting a file frees all its pages and blocks at once, and a sync of another file waits meanwhile: 10 to 15 ms for 128 MiB
+//! on ext4. So the file is held open while it is deleted, and is shortened then. Promises to leave a file alone that still
+//! has a name, or that anybody has open. Other systems than Linux free the file at once.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::pace::{is_hurried, pace};
+use crate::limits::SHRINK_BYTES;
+
+/// A file that is about to be deleted or replaced. Its room comes back when this is dropped, at the latest.
+pub struct DoomedFile(Option<File>);
+
+impl DoomedFile {
+    /// Holds the file in `path`, if it can be opened.
+    pub fn hold(path: &Path) -> Self {
+        Self(File::options().write(true).open(path).ok())
+    }
+
+    /// Shortens the file if it is deleted by now, with rests, until somebody hurries.
+    pub fn shrink(self) {
+        let Some(file) = self.0 else { return };
+        let unused =
+            file.metadata().ok().filter(|found| found.nlink() == 0 && is_only_opener(&file));
+        let (mut bytes, mut pace) = (unused.map_or(0, |found| found.len()), pace());
+        // After an error the close frees the rest.
+        while bytes > SHRINK_BYTES && file.set_len(bytes - SHRINK_BYTES).is_ok() && !is_hurried() {
+            bytes -= SHRINK_BYTES;
+            pace();
+        }
+    }
+}
+
+/// Returns true if no other descriptor of any process has the file open: only then Linux grants a write lease (fcntl(2)).
+#[cfg(all(target_os = "linux", not(madsim)))]
+fn is_only_opener(file: &File) -> bool {
+    use std::os::fd::AsRawFd;
+
+    /// Of `asm-generic/fcntl.h`; the crate libc has it for few targets.
+    const F_SETSIG: libc::c_int = 10;
+    // SAFETY: the calls take numbers alone, and `file` keeps the descriptor open.
+    let control = |command, number: libc::c_int| unsafe {
+        libc::fcntl(file.as_raw_fd(), command, number) == 0
+    };
+    // An open during the lease sends a signal. The usual one ends a process; this one is ignored.
+    control(F_SETSIG, libc::SIGURG)
+        && control(libc::F_SETLEASE, libc::F_WRLCK)
+        && control(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
+#[cfg(not(all(target_os = "linux", not(madsim))))]
+fn is_only_opener(_file: &File) -> bool {
+    false
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn storage_file_shrinks_only_without_a_name_and_a_reader() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        File::create(&path).unwrap().set_len(3 * SHRINK_BYTES).unwrap();
+        // A copy of the descriptor is no other opener.
+        let file = DoomedFile::hold(&path).0.unwrap();
+        let shrinks = || {
+            DoomedFile(file.try_clone().ok()).shrink();
+            file.metadata().unwrap().len() < 3 * SHRINK_BYTES
+        };
+        assert!(!shrinks(), "it has a name");
+        let reader = File::open(&path).unwrap();
+        std::fs::remove_file(path).unwrap();
+        assert!(!shrinks(), "it has a reader");
+        drop(reader);
+        assert!(shrinks());
+    }
+}
