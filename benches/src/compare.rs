@@ -9,13 +9,22 @@ use crate::failure::Failure;
 /// Times that each build does all parts.
 const TURNS: usize = 3;
 
-/// The rates and the p50 in milliseconds of a load, by the build's turns.
-type Figures = BTreeMap<String, (Vec<f64>, Vec<f64>)>;
+/// The words in front of the figures of `failover` and `scale`.
+const TIMES: [&str; 3] = ["no client has an answer for ", "one client for ", ": put "];
+
+/// The figures of one build, by its turns.
+#[derive(Default)]
+struct Figures {
+    /// The rate, and the p50 and p99 in milliseconds, of each load.
+    loads: BTreeMap<String, Vec<[f64; 3]>>,
+    /// The figures of [`TIMES`].
+    times: BTreeMap<String, Vec<f64>>,
+}
 
 /// Runs `arguments` with this program and with `base`, which is one of another build, and prints the ratios.
 pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
     let own = std::env::current_exe()?;
-    let (mut before, mut now) = (Figures::new(), Figures::new());
+    let (mut before, mut now) = (Figures::default(), Figures::default());
     for turn in 1..=TURNS {
         for (program, figures) in [(base, &mut before), (&own, &mut now)] {
             println!("turn {turn} of {TURNS}: {}", program.display());
@@ -23,47 +32,65 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
         }
     }
     println!(
-        "\n{:<54} {:>10} {:>10} {:>7} {:>14}",
-        "median of each", "before", "now", "rate", "p50"
+        "\n{:<54} {:>10} {:>10} {:>7} {:>7}  p99",
+        "median of each", "before", "now", "ratio", "p50"
     );
-    let mut bars = vec![];
-    for (load, (rates, times)) in now {
-        let Some((rates_before, times_before)) = before.remove(&load) else { continue };
-        let (rate, rate_before) = (median(rates), median(rates_before));
+    for (what, times) in now.times {
+        let Some(times_before) = before.times.remove(&what) else { continue };
         let (time, time_before) = (median(times), median(times_before));
+        println!("{what:<54} {time_before:>10.2} {time:>10.2} {:>6.2}x", time / time_before);
+    }
+    let medians = |turns: &[[f64; 3]]| {
+        [0, 1, 2].map(|at| median(turns.iter().map(|turn| turn[at]).collect()))
+    };
+    let mut bars = vec![];
+    for (load, turns) in now.loads {
+        let Some(turns_before) = before.loads.get(&load) else { continue };
+        let ([rate, p50, p99], [rate_before, p50_before, p99_before]) =
+            (medians(&turns), medians(turns_before));
         println!(
-            "{load:<54} {rate_before:>8.0}/s {rate:>8.0}/s {:>6.2}x {:>13.2}x",
+            "{load:<54} {rate_before:>8.0}/s {rate:>8.0}/s {:>6.2}x {:>6.2}x  {p99_before:.1} and {p99:.1} ms",
             rate / rate_before,
-            time / time_before,
+            p50 / p50_before,
         );
         bars.push((load, rate / rate_before));
+    }
+    if bars.is_empty() {
+        return Ok(());
     }
     crate::plot::bars("base", "rate, as a multiple of the earlier build's", &bars)
 }
 
-/// Runs a program once and adds the figures of its loads.
+/// Runs a program once and adds its figures.
 fn run(program: &Path, arguments: &[String], figures: &mut Figures) -> Result<(), Failure> {
     let run = Command::new(program).args(arguments).stderr(Stdio::inherit()).output()?;
     if !run.status.success() {
         return Err(format!("{} failed", program.display()).into());
     }
     for line in String::from_utf8(run.stdout)?.lines() {
-        if let Some((load, rate, time)) = figure(line) {
-            let (rates, times) = figures.entry(load).or_default();
-            rates.push(rate);
-            times.push(time);
+        if let Some((load, turn)) = load(line) {
+            figures.loads.entry(load).or_default().push(turn);
+        }
+        for words in TIMES {
+            let Some(time) = number_after(line, words) else { continue };
+            let case = line.split([',', ':']).next().unwrap_or_default().trim();
+            let what = format!("{case}: {}", words.trim_matches([':', ' ']));
+            figures.times.entry(what).or_default().push(time);
         }
     }
     Ok(())
 }
 
-/// Reads a line that `load::print` wrote: the load, its rate, and its p50 in milliseconds.
-fn figure(line: &str) -> Option<(String, f64, f64)> {
-    let (load, rest) = line.split_once(" in flight ")?;
-    let (rate, rest) = rest.split_once("/s")?;
-    let time = rest.trim_start().strip_prefix("p50")?.split_once("ms")?.0;
-    let load = load.split_whitespace().collect::<Vec<_>>().join(" ");
-    Some((load, rate.trim().parse().ok()?, time.trim().parse().ok()?))
+/// Reads a line that `load::print` wrote: the load; its rate, and its p50 and p99 in milliseconds.
+fn load(line: &str) -> Option<(String, [f64; 3])> {
+    let load = line.split_once(" in flight ")?.0.split_whitespace().collect::<Vec<_>>().join(" ");
+    let [rate, p50, p99] = [" in flight ", "p50", "p99"].map(|words| number_after(line, words));
+    Some((load, [rate?, p50?, p99?]))
+}
+
+fn number_after(line: &str, words: &str) -> Option<f64> {
+    let rest = line.split_once(words)?.1.trim_start();
+    rest.split(|c: char| !c.is_ascii_digit() && c != '.').next()?.parse().ok()
 }
 
 pub fn median(mut figures: Vec<f64>) -> f64 {

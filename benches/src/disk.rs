@@ -23,7 +23,10 @@ const SHARDS: u16 = 8;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The time after the last write in which a node gives all room back.
+/// The time after the last answer in which the nodes still apply and flush the large writes.
+const TAIL: Duration = Duration::from_secs(5);
+
+/// The time in which a node gives all room back.
 const REST: Duration = Duration::from_secs(90);
 
 /// Small writes a second, before the large ones, while room comes back, and after.
@@ -52,14 +55,21 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let mut sizes = looks.join().map_err(|_| "the looks at the disk failed")?;
     sizes.sort_unstable();
     let small = PacedWrites::start(&runtime, &client, RATE);
+    std::thread::sleep(TAIL);
+    small.finish(&runtime)?.print("small writes right after the large");
+    let after_tail = bytes(&node);
+    // Most of the states is their change log: without it every kind of file has room to give back.
+    cluster.run(&["retention", "--time", "0"])?;
+    let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(REST);
     let delays = small.finish(&runtime)?;
     println!("longest write of each second, ms: {:?}", delays.longest_by_second());
     delays.print("small writes while room comes back");
     println!(
-        "while writing: half of the time at most {} MiB, never more than {} MiB; {} s later {} MiB",
+        "while writing: half of the time at most {} MiB, never more than {} MiB; then {} MiB, and {} s later {} MiB",
         mebibytes(sizes.get(sizes.len() / 2)),
         mebibytes(sizes.last()),
+        mebibytes(Some(&after_tail)),
         REST.as_secs(),
         mebibytes(Some(&bytes(&node))),
     );

@@ -211,6 +211,9 @@ pub fn three_nodes(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let clients = runtime.block_on(cluster.warm_clients(256))?;
     let many_cpu = measure("put, each over its connection", put, &clients, "durable")?;
     let leader = runtime.block_on(cluster.leader(&client))?;
+    runtime.block_on(join_all(clients.iter().map(Client::close)));
+    let clients = runtime.block_on(cluster.warm_clients(1_000))?;
+    measure("put, each over its connection", put, &clients, "durable")?;
     println!("\nCPU time at 256 in flight, microseconds (leader: node {leader})");
     println!("{:<32} {:>10} {:>14} {:>10}", "", "per put", "256 connections", "per call");
     let part = |cpu: &BTreeMap<String, f64>, part| cpu.get(part).copied().unwrap_or_default();
