@@ -28,12 +28,12 @@ demo: guest-toolchain
 	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) $(DEMO_PROGRAMS))
 	@$(call timed,demo: run,target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))/aspen-demo)
 
-## test: every test; of the simulator's seeds and defects a sixth, with every commit another (`test-all`: all)
+## test: every test; of the simulator's seeds and defects a twelfth, with every commit another (`test-all`: all)
 test: test-programs
 	@$(call timed,tests: run,$(CARGO) $(TESTS) $(FLAGS))
 	@$(call timed,examples in comments,$(CARGO) test --workspace --doc $(FLAGS))
 	@$(call timed,simulator: build,$(CARGO) sim-test --no-run)
-	@$(call timed,simulator: run,$(CARGO) sim-test -- --nocapture --test-threads 1)
+	@$(call timed,simulator: run,$(CARGO) sim-test -- --show-output)
 
 # The programs of the tests, and the tools that they run.
 test-programs: guest-toolchain

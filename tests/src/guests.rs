@@ -1,9 +1,10 @@
-//! The example functions as components, built once per test process.
+//! The example functions as components, built once per run of nextest, else once per test process.
 //!
 //! Keeps the promises of `aspen build`, because it is the same code. Cargo's own lock makes it safe
 //! to use from several test processes at once; the target folder is `target/guests`.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
 use std::sync::Mutex;
 
@@ -21,12 +22,32 @@ pub fn component(name: &str) -> Vec<u8> {
     if let Some(component) = built.get(name) {
         return component.clone();
     }
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(name);
-    let component = match build(&dir, &BuildOptions::default()) {
+    let component = build_once(name);
+    built.insert(name.to_string(), component.clone());
+    component
+}
+
+/// Builds a component, unless another process of this run of nextest has. Cargo takes half a second to find nothing to do.
+fn build_once(name: &str) -> Vec<u8> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    // The id of the run, then the component.
+    let kept = root.join(format!("target/guests/{name}.of-run"));
+    let run = std::env::var("NEXTEST_RUN_ID").ok();
+    if let (Some(run), Ok(bytes)) = (&run, fs::read(&kept))
+        && let Some(component) = bytes.strip_prefix(run.as_bytes())
+    {
+        return component.to_vec();
+    }
+    let component = match build(&root.join("examples").join(name), &BuildOptions::default()) {
         Ok(built) => built.component,
         Err(error) => panic!("cannot build {name}: {error}"),
     };
-    built.insert(name.to_string(), component.clone());
+    if let Some(run) = run {
+        let own = kept.with_extension(std::process::id().to_string());
+        // Without the file the next process builds too.
+        let _ = fs::write(&own, [run.as_bytes(), &component].concat())
+            .and_then(|()| fs::rename(own, kept));
+    }
     component
 }
 

@@ -1,4 +1,4 @@
-//! The share of a run: the simulator's seeds and planted defects are divided among several runs.
+//! The share of a run: seeds and planted defects are divided among several runs.
 //!
 //! Promises that the shares of [`SHARES`] commits in a row are everything, each seed and defect once,
 //! and that a commit always takes the same share, so that a failed seed is run again by the same command.
@@ -10,8 +10,8 @@ use std::ops::Range;
 use std::process::Command;
 use std::str::FromStr;
 
-/// Runs that it takes to run everything. Six: a run then takes some minutes for seeds, and two of each scenario.
-pub const SHARES: u64 = 6;
+/// Runs that it takes to run everything. Twelve: a run then takes a minute or two for seeds, and one of each scenario.
+pub const SHARES: u64 = 12;
 
 /// The variable of the environment that names the share: `2/3` is the second of three, `1/1` everything.
 const VARIABLE: &str = "ASPEN_SHARE";

@@ -110,49 +110,27 @@ const ROWS: [(&[&str], Option<&str>, Option<&str>); 12] = [
 const SAME: &str = "same";
 
 /// Tells when a new version of a toolchain gets right what the page, and the warnings of an upload, say is wrong.
-#[test]
-fn process_values_of_other_languages_are_as_the_page_on_functions_says() {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let temporary = tempfile::tempdir().unwrap();
-    let dir = temporary.path().join("cluster");
-    let _cluster = Cluster::start(&dir, "1", "1");
-    let aspen = |args: &[&str]| {
-        let mut command = Command::new(ASPEN);
-        let output = command.arg("--connect").arg(&dir).args(args).output().unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap().trim_end().to_string();
-        (output.status.success(), text(output.stdout), text(output.stderr))
-    };
-    for (example, toolchain, is_javascript) in [
-        ("bank-js", "node_modules/@bytecodealliance/componentize-js", true),
-        ("bank-py", ".venv/bin/componentize-py", false),
-    ] {
-        let folder = here.join("../../examples").join(example);
-        if !folder.join(toolchain).exists() {
-            assert!(std::env::var_os("CI").is_none(), "no toolchain for {example}");
-            eprintln!("{example} is left out, see `make language-toolchains`");
-            continue;
-        }
-        let file = temporary.path().join(example);
-        let mut build = Command::new("sh");
-        build.arg(folder.join("build.sh")).arg(&file).arg(here.join("tests/languages"));
-        assert!(build.arg("values").status().unwrap().success());
-        let (is_done, _, warnings) = aspen(&["upload", file.to_str().unwrap(), "--name", example]);
-        assert!(is_done, "{warnings}");
-        let is_warned = warnings.contains("same-u32: ") && warnings.contains("show-s64: ");
-        assert_eq!(is_warned, is_javascript, "{warnings}");
-        for (call, javascript, python) in ROWS {
-            let call = [&["call", example, "--key", "k"], call].concat();
-            let (is_done, result, errors) = aspen(&call);
-            let seen = is_done.then_some(&*result);
-            let wanted = if is_javascript { javascript } else { python };
-            let wanted =
-                if wanted == Some(SAME) { Some(aspen(&call).1) } else { wanted.map(Into::into) };
-            assert_eq!(seen, wanted.as_deref(), "{example} {call:?}: {errors}");
-        }
+fn check_values(
+    lang: &str,
+    warnings: &str,
+    call: impl Fn(&[&str]) -> (Option<i32>, String, String),
+) {
+    let is_javascript = lang == "typescript";
+    let is_warned = warnings.contains("same-u32: ") && warnings.contains("show-s64: ");
+    assert_eq!(is_warned, is_javascript, "{warnings}");
+    for (args, javascript, python) in ROWS {
+        let args = [&["--key", "k"], args].concat();
+        let (code, result, errors) = call(&args);
+        let seen = (code == Some(0)).then_some(&*result);
+        let wanted = if is_javascript { javascript } else { python };
+        let wanted =
+            if wanted == Some(SAME) { Some(call(&args).1) } else { wanted.map(Into::into) };
+        assert_eq!(seen, wanted.as_deref(), "{lang} {args:?}: {errors}");
     }
 }
 
-/// The results of a tour of the SDK. The tour is added to what `aspen new` writes.
+/// The results of a tour of the SDK. The tour and the functions of [`ROWS`] are added to what `aspen new` writes: one
+/// component for each language, because each takes forty seconds to build and to compile.
 const TOUR: &str = include_str!("languages/tour/tour.json");
 
 /// A language in which functions start with `aspen new`.
@@ -161,8 +139,8 @@ struct Start {
     /// The folder of the tools, and the example that has them installed.
     tools: (&'static str, &'static str),
     code: &'static str,
-    /// The imports of the code that the tour adds to.
-    imports: [&'static str; 2],
+    /// Texts of the code, and the texts that take their places.
+    changes: &'static [[&'static str; 2]],
     test: &'static str,
 }
 
@@ -171,16 +149,25 @@ const STARTS: [Start; 2] = [
         lang: "typescript",
         tools: ("node_modules", "bank-js"),
         code: "app.ts",
-        imports: ["import { logged,", "import { Key, context, logged, parts,"],
+        changes: &[
+            ["import { logged,", "import { Key, context, logged, parts,"],
+            [
+                "export const add",
+                "// @ts-expect-error\nexport * from './values.js';\n\nexport const add",
+            ],
+        ],
         test: "cd typescript && npm test --silent",
     },
     Start {
         lang: "python",
         tools: (".venv", "bank-py"),
         code: "app.py",
-        imports: [
-            "import aspen_guest",
-            "from collections.abc import Iterable\n\nimport aspen_guest",
+        changes: &[
+            [
+                "import aspen_guest",
+                "from collections.abc import Iterable\n\nimport aspen_guest\nimport values",
+            ],
+            ["class WitWorld(", "class WitWorld(values.Values, "],
         ],
         test: "cd python && python3 -m unittest",
     },
@@ -195,7 +182,7 @@ fn run_in(folder: &Path, program: &str, args: &[&str]) -> (Option<i32>, String, 
 
 /// Starts a function in `folder`, adds the tour, builds the function and runs its tests.
 fn start_with_tour(folder: &Path, start: &Start, tools: &Path) {
-    let Start { lang, code, imports, .. } = start;
+    let Start { lang, code, changes, .. } = start;
     let run = |program: &str, args: &[&str]| {
         let done = run_in(folder, program, args);
         assert_eq!(done.0, Some(0), "{args:?}: {done:?}");
@@ -206,14 +193,18 @@ fn start_with_tour(folder: &Path, start: &Start, tools: &Path) {
     // Installed already: a user waits for that once.
     std::os::unix::fs::symlink(tools, new.join(start.tools.0)).unwrap();
     let tour = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/languages/tour");
-    let own = read(&new.join(code));
-    assert!(own.contains(imports[0]), "{own}");
+    let mut own = read(&new.join(code));
+    for [text, changed] in *changes {
+        assert!(own.contains(text), "{own}");
+        own = own.replacen(text, changed, 1);
+    }
     let added = read(&tour.join(code.replace("app", "tour")));
-    std::fs::write(new.join(code), own.replacen(imports[0], imports[1], 1) + &added).unwrap();
+    std::fs::write(new.join(code), own + &added).unwrap();
     let wit = new.join(format!("wit/{lang}.wit"));
     let world = read(&wit).trim_end().strip_suffix('}').unwrap().to_string();
-    std::fs::write(&wit, format!("{world}\n{}", read(&tour.join("tour.wit")))).unwrap();
-    for file in ["tour.json", "tour.test.ts", "test_tour.py"] {
+    let exports = ["values.wit", "tour.wit"].map(|file| read(&tour.join(file))).concat();
+    std::fs::write(&wit, format!("{world}\n{exports}")).unwrap();
+    for file in ["tour.json", "tour.test.ts", "test_tour.py", "values.js", "values.py"] {
         std::fs::copy(tour.join(file), new.join(file)).unwrap();
     }
     run(ASPEN, &["build", lang]);
@@ -243,6 +234,7 @@ fn process_functions_start_in_typescript_and_python() {
         assert_eq!(uploaded.0, Some(0), "{uploaded:?}");
         let call = |args: &[&str]| aspen(&[&["call", lang], args].concat());
         assert_eq!(call(&["add", "--key", lang, lang, "5"]).1, "5");
+        check_values(lang, &uploaded.2, call);
         let tag = format!("{{{lang}}}");
         let results: Vec<String> = serde_json::from_str(TOUR).unwrap();
         for (step, result) in (1..).zip(results) {

@@ -13,6 +13,7 @@ use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
+use aspen_tests::share::Share;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use tokio::task::JoinSet;
@@ -118,14 +119,19 @@ async fn check(client: &Client, model: &Model, case: &ScanCase) {
     assert_eq!(found, want, "{case:?}");
 }
 
+/// Scans for each number of shards, in the runs of all shares together.
+const CASES: u64 = 120;
+
 #[test]
 fn cluster_scan_is_in_order_over_any_number_of_shards() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     for shards in [1, 3, 8] {
         let (cluster, client) = runtime.block_on(cluster(shards));
         let model = runtime.block_on(fill(&client, 600));
-        let rng_seed = RngSeed::Fixed(u64::from(shards));
-        let config = Config { cases: 40, rng_seed, failure_persistence: None, ..Config::default() };
+        let share = Share::of_this_run().range(0..CASES);
+        let rng_seed = RngSeed::Fixed(u64::from(shards) + share.start);
+        let cases = (share.end - share.start) as u32;
+        let config = Config { cases, rng_seed, failure_persistence: None, ..Config::default() };
         let mut runner = TestRunner::new(config);
         let ran = runner.run(&case(), |case| {
             runtime.block_on(check(&client, &model, &case));

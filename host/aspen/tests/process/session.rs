@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use aspen_client::KeyRange;
+use aspen_client::{Client, KeyRange};
 use aspen_tests::small_disk::SmallDisk;
 use futures::future::{AbortHandle, Abortable};
 
@@ -237,9 +237,15 @@ fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
     assert_eq!(run(&dir, &["put", "again", "1"]).0, 0);
     server.kill();
     let server = Server::start(&later(path(&dir)));
-    for key in &acknowledged {
-        assert_eq!(run(&dir, &["get", key]).1.len(), value.len(), "{key}");
-    }
+    let ticket = std::fs::read_to_string(dir.join("ticket")).unwrap();
+    tokio_real::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(&ticket).await.unwrap();
+        for key in &acknowledged {
+            let found = client.get(key).await.unwrap().unwrap();
+            assert!(found.value.as_bytes() == value.as_bytes(), "{key}");
+        }
+        client.close().await;
+    });
     assert_eq!(run(&dir, &["put", "after", "1"]).0, 0);
     server.interrupt();
 }

@@ -1,10 +1,8 @@
 import random
 import time
 
-import wit_world
 
-
-class WitWorld(wit_world.WitWorld):
+class Values:
     def same_u32(self, n: int) -> int:
         return n
 
