@@ -33,7 +33,7 @@ test: test-programs
 	@$(call timed,tests: run,$(CARGO) $(TESTS) $(FLAGS))
 	@$(call timed,examples in comments,$(CARGO) test --workspace --doc $(FLAGS))
 	@$(call timed,simulator: build,$(CARGO) sim-test --no-run)
-	@$(call timed,simulator: run,$(CARGO) sim-test -- --show-output)
+	@$(call timed,simulator: run,$(CARGO) sim-test -- --show-output --test-threads 2)
 
 # The programs of the tests, and the tools that they run.
 test-programs: guest-toolchain

@@ -1,6 +1,6 @@
 // Makes bank.wasm: the interpreter, bank.js and the world, without anything of WASI.
 //
-//     node build.js [OUTPUT [FOLDER NAME]]    of NAME.js and the world NAME of FOLDER/wit, instead of the bank
+//     node build.js [OUTPUT]
 //
 // The features that are disabled are those that need a clock, chance, files or a network. Math.random
 // and Date.now go on to exist, frozen at what they were when this ran: take time and chance from
@@ -12,16 +12,16 @@ import { fileURLToPath } from 'node:url';
 import { componentize } from '@bytecodealliance/componentize-js';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
-const [output = join(folder, 'bank.wasm'), source = folder, name = 'bank'] = process.argv.slice(2);
+const [output = join(folder, 'bank.wasm')] = process.argv.slice(2);
 
 const wit = await mkdtemp(join(tmpdir(), 'wit-'));
 try {
-  await cp(join(source, 'wit'), wit, { recursive: true });
+  await cp(join(folder, 'wit'), wit, { recursive: true });
   await cp(join(folder, '../../wit/aspen.wit'), join(wit, 'deps/aspen-function/aspen.wit'));
   const { component } = await componentize({
-    sourcePath: join(source, `${name}.js`),
+    sourcePath: join(folder, 'bank.js'),
     witPath: wit,
-    worldName: name,
+    worldName: 'bank',
     disableFeatures: ['clocks', 'fetch-event', 'http', 'random', 'stdio'],
   });
   await writeFile(output, component);

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the component: build.sh [OUTPUT [FOLDER NAME] | --install]. Installs componentize-js with npm the first time, in the version
+# Makes the component: build.sh [OUTPUT | --install]. Installs componentize-js with npm the first time, in the version
 # that package-lock.json pins, in this folder's node_modules. Needs Node.js 20 or later.
 set -eu
 

@@ -377,6 +377,10 @@ pub const DIGESTS_ASKED_MAX: usize = 64;
 /// The time for which a replica without a state waits before it asks the next one for a snapshot.
 pub const FETCH_AGAIN: Duration = Duration::from_secs(1);
 
+/// The time for which a snapshot is made at full speed after another replica has asked for it: that replica asks all
+/// other nodes before it asks again.
+pub const SNAPSHOT_HURRY: Duration = Duration::from_secs(15);
+
 /// The time for which a snapshot that another replica fetches is kept for its next piece, though a
 /// newer one has replaced it: its file takes room on the disk.
 pub const OUTGOING_KEEP: Duration = Duration::from_secs(30);

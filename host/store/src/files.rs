@@ -20,5 +20,5 @@ pub use durable::{
 pub use names::{names, with_suffix};
 pub use pace::{Hurry, hurry_for, is_hurried, note_backlog, pace};
 pub use room::has_room;
-pub use shrink::DoomedFile;
+pub use shrink::{DoomedFile, evict};
 pub use write_back::write_back;

@@ -45,7 +45,7 @@ pub const WRITE_BACK_BYTES: usize = 512 << 10;
 /// Bytes of a deleted file that are freed at a time: less than a millisecond of work.
 pub const SHRINK_BYTES: u64 = 4 << 20;
 
-/// A turn of work on a state's file that nobody waits for: a request that finds the core taken loses no more.
+/// A turn of work on a large file that nobody waits for: a request that finds the core taken loses no more.
 pub const FILE_TURN: Duration = Duration::from_micros(250);
 
 /// The rest after such a turn, as a multiple of the turn: the work takes a tenth of one core.
@@ -66,8 +66,8 @@ pub const BACKLOG_WINDOW: Duration = Duration::from_secs(1);
 /// The time without rests after each [`BACKLOG_BYTES`] that came sooner: from 4 MiB a second on nothing rests.
 pub const BACKLOG_HURRY: Duration = Duration::from_millis(250);
 
-/// The time without rests after another replica has asked for a snapshot: it asks again each second.
-pub const SNAPSHOT_HURRY: Duration = Duration::from_secs(2);
+/// The time after which a snapshot rests no more: its view keeps the state's write-ahead log from being emptied.
+pub const SNAPSHOT_RESTS_MAX: Duration = Duration::from_secs(20);
 
 // The Raft log.
 

@@ -28,7 +28,8 @@ use super::{Attempt, Link, silent};
 const SILENT_AFTER: Duration = Duration::from_millis(500);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < SILENT_AFTER.as_millis());
 /// Round trips that are added to [`SILENT_AFTER`]. A packet of a leader that is far away or overloaded comes late. Clients
-/// that doubt such a leader connect to all other nodes, and their handshakes overload those too.
+/// that doubt such a leader connect to all other nodes, and their handshakes overload those too. From a round
+/// trip of 125 ms on, the loss of the connection tells of a dead leader sooner.
 const SILENT_ROUND_TRIPS: u32 = 8;
 /// The pause between two looks for packets, and the first between two rounds of questions, which doubles up to
 /// [`ASK_PAUSE_MAX`].

@@ -38,6 +38,9 @@ pub async fn bound_logs(node: Weak<NodeContext>) {
         let logs: Vec<LogBytes> = replicas.iter().map(|replica| replica.log_bytes()).collect();
         for (replica, cut) in replicas.iter().zip(cuts(&logs, node.opener().log_bytes_max)) {
             if cut.snapshot {
+                if cut.keep == 0 {
+                    replica.reader.need_snapshot(2 * LOG_LOOK_EVERY);
+                }
                 replica.begin_snapshot().await;
             }
             if cut.keep == 0 {

@@ -9,7 +9,7 @@ use aspen_store::Snapshot;
 use openraft::LogIdOptionExt;
 use tokio::time::Instant;
 
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_HURRY};
 use crate::peer::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
 use crate::replica::parts::Replica;
 
@@ -60,7 +60,7 @@ impl Replica {
                 let current = self.raft.get_snapshot().await.map_err(|error| error.to_string())?;
                 let reaches = |it: &Snapshot| it.meta.last_log_id.index() >= Some(at_least);
                 let Some(current) = current.filter(reaches) else {
-                    self.reader.need_snapshot();
+                    self.reader.need_snapshot(SNAPSHOT_HURRY);
                     let asked = self.raft.trigger().snapshot().await;
                     return asked.map(|()| None).map_err(|error| error.to_string());
                 };

@@ -60,14 +60,16 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         // Held until the snapshot is in its place: nobody opens the folder meanwhile.
         let _handle = self.handle()?;
         let adopt = move |shared: &Shared| {
-            let old = shared.snapshots.current().map(|old| DoomedFile::hold(&old.snapshot.path));
             let current = shared.snapshots.adopt(built)?;
             lock(&shared.live).status.snapshot = current.meta.last_log_id;
             shared.snapshot_due.made(begun);
-            old.into_iter().for_each(DoomedFile::shrink);
             Ok(current)
         };
-        on_disk(&shared, adopt).await
+        let old = shared.snapshots.current().map(|old| DoomedFile::hold(&old.snapshot.path));
+        let current = on_disk(&shared, adopt).await?;
+        // Nobody waits for this: Raft deletes the log meanwhile.
+        drop(old.map(|old| Runtime::spawn_blocking(|| old.shrink())));
+        Ok(current)
     }
 }
 

@@ -20,8 +20,8 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher};
 use crate::error::chain;
-use crate::files::{Hurry, note_backlog};
-use crate::limits::HURRY_PART;
+use crate::files::{Hurry, hurry_for, note_backlog};
+use crate::limits::{BACKLOG_HURRY, HURRY_PART};
 use crate::recovery;
 use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
 use crate::sync::{CompletionSender, lock};
@@ -92,10 +92,7 @@ impl ApplyWorker {
                 .await;
                 let before = self.state.unwritten_bytes();
                 let applied = self.guarded(|worker| worker.apply(entries, replies));
-                let unwritten = self.state.unwritten_bytes();
-                if self.flusher.is_running() && unwritten >= self.memtable_bytes_max / HURRY_PART {
-                    note_backlog(unwritten.saturating_sub(before));
-                }
+                self.hurry_if_behind(before);
                 (applied, done)
             }
             ApplyRequest::Install { snapshot, done } => {
@@ -204,6 +201,21 @@ impl ApplyWorker {
         } else {
             self.copying = None;
             answer(&mut vec![done], &Ok(()));
+        }
+    }
+
+    /// Hurries the work on the file if the next memtable, which had `before` bytes, might be full before that work ends.
+    fn hurry_if_behind(&self, before: usize) {
+        let (unwritten, part) =
+            (self.state.unwritten_bytes(), self.memtable_bytes_max / HURRY_PART);
+        if !self.flusher.is_running() || unwritten < part {
+            return;
+        }
+        // A full memtable makes apply wait for a flush, and throws a copy away.
+        if self.copying.is_some() || unwritten >= self.memtable_bytes_max - part {
+            hurry_for(BACKLOG_HURRY);
+        } else {
+            note_backlog(unwritten.saturating_sub(before));
         }
     }
 

@@ -34,6 +34,24 @@ impl DoomedFile {
     }
 }
 
+/// Takes a file out of the system's cache, with rests. Cutting the file then takes a third of the time: for a file that
+/// only SQLite may shorten.
+#[cfg(all(target_os = "linux", not(madsim)))]
+pub fn evict(file: &File) {
+    use rustix::fs::{Advice, fadvise};
+
+    let (bytes, mut pace) = (file.metadata().map_or(0, |found| found.len()), pace());
+    for at in (0..bytes).step_by(SHRINK_BYTES as usize).take_while(|_| !is_hurried()) {
+        // It is only advice.
+        let _ = fadvise(file, at, std::num::NonZeroU64::new(SHRINK_BYTES), Advice::DontNeed);
+        pace();
+    }
+}
+
+/// Does nothing.
+#[cfg(not(all(target_os = "linux", not(madsim))))]
+pub fn evict(_file: &File) {}
+
 /// Returns true if no other descriptor of any process has the file open: only then Linux grants a write lease (fcntl(2)).
 #[cfg(all(target_os = "linux", not(madsim)))]
 fn is_only_opener(file: &File) -> bool {

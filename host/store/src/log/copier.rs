@@ -192,7 +192,8 @@ pub fn copy_entries(
         }
         transaction.commit()?;
         is_first = false;
-        if let Pass::Background(_) = pass {
+        // A rest for each of many shards would make a pass so long that the next has as much to copy.
+        if matches!(pass, Pass::Background(_)) && rows.peek().is_some() {
             pace();
         }
     }

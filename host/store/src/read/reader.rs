@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use aspen_core::digest::Digest;
 use aspen_core::function::{CallNote, FunctionStatistics, Histogram};
@@ -19,7 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::buffer::{BufferedState, Status};
 use crate::error::{StoreError, chain};
 use crate::files::{Hurry, hurry_for};
-use crate::limits::{SNAPSHOT_HURRY, STATE_WASTE_BYTES_MAX};
+use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyRequest, CallObserver, Shared};
 use crate::runtime::Runtime;
@@ -137,10 +138,10 @@ impl StateReader {
         self.shared.snapshot_due.want();
     }
 
-    /// Does as [`Self::want_snapshot`] for another replica that waits: the snapshot is made at full speed.
-    pub fn need_snapshot(&self) {
+    /// Does as [`Self::want_snapshot`] for a caller that waits: the snapshot is made at full speed, for this time.
+    pub fn need_snapshot(&self, time: Duration) {
         self.want_snapshot();
-        hurry_for(SNAPSHOT_HURRY);
+        hurry_for(time);
     }
 
     /// Lets every later snapshot wait until its last entry is confirmed ([`Self::confirm`]).

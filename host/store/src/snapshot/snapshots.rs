@@ -13,6 +13,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::time::Instant;
 
 use snafu::ResultExt;
 
@@ -21,7 +22,7 @@ use super::manifest::{self, NAME, NEW_NAME};
 use super::receiver::SnapshotReceiver;
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files;
-use crate::limits::FILE_LOOK_INSTRUCTIONS;
+use crate::limits::{FILE_LOOK_INSTRUCTIONS, SNAPSHOT_RESTS_MAX};
 use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
 use crate::sync::lock;
 use crate::types::{LogId, SnapshotMeta};
@@ -79,9 +80,11 @@ impl Snapshots {
         let path = self.fresh("snapshot");
         let vacuum = || -> Result<SnapshotMeta, StateFileError> {
             let mut db = state::open_read_only(from)?;
-            let mut pace = files::pace();
+            let (mut pace, begun) = (files::pace(), Instant::now());
             let look = move || {
-                pace();
+                if begun.elapsed() < SNAPSHOT_RESTS_MAX {
+                    pace();
+                }
                 false
             };
             db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look))?;

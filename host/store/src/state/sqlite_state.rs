@@ -27,7 +27,7 @@ use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
 use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
 use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
-use crate::files::{is_hurried, sync_folder, sync_if_present, with_suffix, write_back};
+use crate::files::{evict, is_hurried, sync_folder, sync_if_present, with_suffix, write_back};
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
 };
@@ -220,7 +220,9 @@ impl SqliteState {
             let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
             return Err(error).context(FileSnafu { what: "syncing", path });
         }
-        copied.context(StateStorageSnafu { what, path })
+        copied.context(StateStorageSnafu { what, path })?;
+        File::open(with_suffix(path, "-wal")).iter().for_each(evict);
+        Ok(())
     }
 
     /// Copies the whole write-ahead log into the database, durably, and empties it, unless readers
