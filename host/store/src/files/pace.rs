@@ -9,8 +9,9 @@
 //! in short turns, and rest in between. A lower priority could not be taken back when apply needs the flush.
 //!
 //! Promises that all such work of a process together takes a small share of one core, and that nothing rests while a [`Hurry`]
-//! exists or writes pile up quickly: a resting flush holds a thread that the hurried one may need. The rests begin again soon after
-//! a burst of writes. Leaves out which writes pile up (`apply/worker.rs`, `snapshot/due.rs`, `log/exchange.rs`).
+//! exists or a time of [`hurry_for`] runs: a resting flush holds a thread that the hurried one may need. Writes that pile up
+//! quickly begin such times, so the rests come back soon after a burst.
+//! Leaves out which writes pile up (`apply/worker.rs`, `snapshot/due.rs`, `log/exchange.rs`).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

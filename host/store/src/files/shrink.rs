@@ -2,7 +2,8 @@
 //!
 //! Deleting a file frees all its pages and blocks at once, and a sync of another file waits meanwhile: 10 to 15 ms for 128 MiB
 //! on ext4. So the file is held open while it is deleted, and is shortened then. Promises to leave a file alone that still
-//! has a name, or that anybody has open. Other systems than Linux free the file at once.
+//! has a name, or that anybody has open. A file that only SQLite may shorten leaves the system's cache in pieces instead.
+//! Other systems than Linux free a file at once.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
