@@ -18,7 +18,7 @@ pub use durable::{
     folder_of, publish, remove, remove_database, remove_folder, sync, sync_folder, sync_if_present,
 };
 pub use names::{names, with_suffix};
-pub use pace::{Hurry, hurry_for, is_hurried, note_backlog, pace};
+pub use pace::{Hurry, PacedWork, book_rest, hurry_for, is_hurried, note_backlog, pace};
 pub use room::has_room;
 pub use shrink::{DoomedFile, evict};
-pub use write_back::write_back;
+pub use write_back::{write_back, write_behind};

@@ -42,8 +42,8 @@ pub const FILE_SYNC_INTERVAL: Duration = Duration::from_millis(20);
 #[cfg(all(target_os = "linux", not(madsim)))]
 pub const WRITE_BACK_BYTES: usize = 512 << 10;
 
-/// Bytes of a deleted file that are freed at a time: less than a millisecond of work.
-pub const SHRINK_BYTES: u64 = 4 << 20;
+/// Bytes of a deleted file that are freed at a time: a millisecond or two where the disk is told of each freed block.
+pub const SHRINK_BYTES: u64 = 2 << 20;
 
 /// A turn of work on a large file that nobody waits for: a request that finds the core taken loses no more.
 pub const FILE_TURN: Duration = Duration::from_micros(250);
@@ -67,7 +67,8 @@ pub const BACKLOG_WINDOW: Duration = Duration::from_secs(1);
 pub const BACKLOG_HURRY: Duration = Duration::from_millis(250);
 
 /// The time after which a snapshot rests no more: its view keeps the state's write-ahead log from being emptied.
-pub const SNAPSHOT_RESTS_MAX: Duration = Duration::from_secs(20);
+/// Writes that are too slow to hurry it bring at most 120 MiB in this time.
+pub const SNAPSHOT_RESTS_MAX: Duration = Duration::from_secs(120);
 
 // The Raft log.
 
@@ -106,20 +107,23 @@ pub const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
 /// and 1 GiB has 16,384 notes of 16 bytes.
 pub const LOG_MARK_BYTES: u64 = 64 << 10;
 
-/// Entries that one transaction deletes for a shard: some milliseconds of work. The rest is deleted by
-/// the next transactions.
-pub const LOG_PURGE_ENTRIES_MAX: usize = 4096;
+/// Bytes of entries that one transaction deletes, of all shards together and besides as many as it appends: about a
+/// millisecond, for redb reads what it deletes. Appends wait meanwhile.
+pub const LOG_PURGE_BYTES: usize = 1 << 20;
 
-/// Bytes of entries that one transaction deletes for a shard, for the same reason: redb reads what it deletes.
-pub const LOG_PURGE_BYTES_MAX: usize = 16 << 20;
+/// Bytes that an entry counts for [`LOG_PURGE_BYTES`] in addition to its own: 512 small entries take as long.
+pub const LOG_PURGE_ENTRY_BYTES: usize = 2 << 10;
+
+/// Bytes that one transaction deletes for a shard at a start, when no append waits.
+pub const LOG_START_PURGE_BYTES: usize = 16 << 20;
 
 /// Bytes that the log's file may take for nothing, besides as many as it has of entries: less is not worth a
 /// copy of the log.
 pub const LOG_WASTE_BYTES_MAX: u64 = 64 << 20;
 
-/// Bytes of one transaction of a copy of the log: some milliseconds, for which the log's own commits wait
+/// Bytes of one transaction of a copy of the log: a turn or two, for which the log's own commits wait
 /// on a slow disk.
-pub const LOG_COPY_BYTES: usize = 1 << 20;
+pub const LOG_COPY_BYTES: usize = 256 << 10;
 
 /// Bytes of the last changes, for which commits of the log wait while a copy takes its place.
 pub const LOG_COPY_REST_MAX: u64 = 1 << 20;

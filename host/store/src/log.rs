@@ -20,6 +20,7 @@ pub mod frame;
 mod journal;
 mod load;
 mod node_log;
+mod purge;
 mod read;
 mod request;
 mod rows;

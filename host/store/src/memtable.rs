@@ -95,7 +95,7 @@ impl Memtables {
     }
 
     /// Frees the memtables that no reader shares, and calls `pace` after each record.
-    pub fn free(self, mut pace: impl FnMut()) {
+    pub fn free(self, pace: impl Fn()) {
         let unshared = self.oldest_first.into_iter().filter_map(Arc::into_inner);
         unshared.flat_map(|memtable| memtable.records).for_each(|_| pace());
     }

@@ -10,6 +10,7 @@ mod check;
 mod checksum;
 mod error;
 mod meta;
+mod paced_io;
 mod records;
 mod resident_store;
 mod schema;

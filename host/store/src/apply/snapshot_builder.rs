@@ -14,7 +14,7 @@ use openraft::storage::RaftSnapshotBuilder;
 
 use super::worker_handle::WorkerHandle;
 use crate::error::StoreError;
-use crate::files::{DoomedFile, Hurry};
+use crate::files::{DoomedFile, Hurry, PacedWork};
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};
@@ -49,6 +49,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let copy = |shared: &Shared| {
             let (path, begun) = (lock(&shared.live).file.path.clone(), Instant::now());
             let built = shared.snapshots.build(&path)?;
+            let _paced = PacedWork::begin();
             state::sync(&path)?;
             lock(&shared.snapshot_times).count(begun.elapsed().as_micros() as u64);
             Ok(built)

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::files::{self, DoomedFile, pace};
+use crate::files::{PacedWork, pace};
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
 use crate::state::{Flush, MovedState, SqliteState, StateFile, tidy};
@@ -179,7 +179,8 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
     // hundred thousand pieces of memory. They stay here until the next flush, so that owner is not apply.
     let mut written = FlushedWrites::default();
     while let Some(task) = tasks.recv().await {
-        written.0.free(pace());
+        let _paced = PacedWork::begin();
+        written.0.free(pace);
         drop(written.1);
         written = task.run();
     }
@@ -189,7 +190,6 @@ impl FileTask {
     /// Does the work, gives the file back, and returns the writes of a flush.
     pub fn run(self) -> FlushedWrites {
         let Self { mut file, work, is_interrupted, done } = self;
-        let mut pace = pace();
         file.on_progress(move || {
             pace();
             is_interrupted.load(Ordering::Relaxed)
@@ -208,15 +208,10 @@ impl FileTask {
                 other => (file, other.map(|_| FileResult::Tidied), FlushedWrites::default()),
             },
             FileWork::Remove(old) => {
-                let path = old.path().to_path_buf();
-                drop(old);
-                let doomed = DoomedFile::hold(&path);
-                let removed = files::remove_database(&path).map(|()| FileResult::Tidied);
-                doomed.shrink();
-                (file, removed, FlushedWrites::default())
+                (file, old.remove().map(|()| FileResult::Tidied), FlushedWrites::default())
             }
         };
-        // Apply uses the file too, and never rests.
+        // Apply uses the file too, and is never interrupted.
         file.on_progress(|| false);
         // Apply may have panicked since.
         let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));

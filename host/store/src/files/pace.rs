@@ -1,4 +1,4 @@
-//! The pace of work on large files while nobody waits for that work: flushes, snapshots, and copies that give room back.
+//! The pace of work on large files while nobody waits for that work: flushes, snapshots, and all that gives room back.
 //!
 //! ```text
 //! flush    w.........w.........w.........wwwwwwwww        w: work   .: rest
@@ -13,8 +13,8 @@
 //! quickly begin such times, so the rests come back soon after a burst.
 //! Leaves out which writes pile up (`apply/worker.rs`, `snapshot/due.rs`, `log/exchange.rs`).
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::cell::Cell;
+use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::limits::{
@@ -22,16 +22,52 @@ use crate::limits::{
 };
 use crate::sync::lock;
 
-/// The number of [`Hurry`] values in this process.
-static HURRIES: AtomicUsize = AtomicUsize::new(0);
+static SCHEDULE: Mutex<Schedule> = Mutex::new(Schedule::EMPTY);
 
-/// The end of the latest rest of all threads.
-static RESTS_END: Mutex<Option<Instant>> = Mutex::new(None);
-
-/// The end of a hurry that ends by itself.
-static HURRY_END: Mutex<Option<Instant>> = Mutex::new(None);
+/// Wakes the threads that rest.
+static HURRY_BEGINS: Condvar = Condvar::new();
 
 static BACKLOG: Mutex<Backlog> = Mutex::new(Backlog { since: None, bytes: 0 });
+
+thread_local! {
+    /// The begin of this thread's turn; `None` without a [`PacedWork`].
+    static TURN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// The rests and hurries of all threads.
+struct Schedule {
+    /// The end of the latest rest.
+    rests_end: Option<Instant>,
+    /// The number of [`Hurry`] values.
+    hurries: usize,
+    /// The end of a hurry that ends by itself.
+    hurry_end: Option<Instant>,
+}
+
+impl Schedule {
+    const EMPTY: Schedule = Schedule { rests_end: None, hurries: 0, hurry_end: None };
+
+    fn is_hurried(&self, now: Instant) -> bool {
+        self.hurries > 0 || self.hurry_end.is_some_and(|end| now < end)
+    }
+
+    /// Returns the end of the rest after a turn from `begun` to `now`. The rests of several threads follow each other.
+    fn book_rest(&mut self, begun: Instant, now: Instant) -> Option<Instant> {
+        // The simulation has one thread, and its work takes no time.
+        if cfg!(madsim) || self.is_hurried(now) {
+            return None;
+        }
+        let from = self.rests_end.map_or(now, |end| end.max(now));
+        self.rests_end = Some(from + (now - begun).min(FILE_TURN_MAX) * FILE_REST_FACTOR);
+        self.rests_end
+    }
+
+    fn end_rests(&mut self) {
+        if self.rests_end.take().is_some() {
+            HURRY_BEGINS.notify_all();
+        }
+    }
+}
 
 /// The bytes that have piled up lately.
 struct Backlog {
@@ -59,21 +95,24 @@ pub struct Hurry(());
 
 impl Hurry {
     pub fn begin() -> Hurry {
-        HURRIES.fetch_add(1, Ordering::Relaxed);
+        let mut schedule = lock(&SCHEDULE);
+        schedule.hurries += 1;
+        schedule.end_rests();
         Hurry(())
     }
 }
 
 impl Drop for Hurry {
     fn drop(&mut self) {
-        HURRIES.fetch_sub(1, Ordering::Relaxed);
+        lock(&SCHEDULE).hurries -= 1;
     }
 }
 
 /// Keeps all work on files from resting for this time.
 pub fn hurry_for(time: Duration) {
-    let mut end = lock(&HURRY_END);
-    *end = (*end).max(Some(Instant::now() + time));
+    let mut schedule = lock(&SCHEDULE);
+    schedule.hurry_end = schedule.hurry_end.max(Some(Instant::now() + time));
+    schedule.end_rests();
 }
 
 /// Notes writes that take memory or disk until some work on a file ends. Many of them in a short time hurry that work.
@@ -85,30 +124,50 @@ pub fn note_backlog(bytes: usize) {
 
 /// Returns true if work on files must not rest now.
 pub fn is_hurried() -> bool {
-    HURRIES.load(Ordering::Relaxed) > 0 || lock(&HURRY_END).is_some_and(|end| Instant::now() < end)
+    lock(&SCHEDULE).is_hurried(Instant::now())
 }
 
-/// Returns a function for one piece of work to call often. The function sleeps when a turn is over.
-pub fn pace() -> impl FnMut() + Send + 'static {
-    let mut begun = Instant::now();
-    move || {
-        let now = Instant::now();
-        // The simulation has one thread, and its work takes no time.
-        if cfg!(madsim) || now - begun < FILE_TURN {
-            return;
-        }
-        if !is_hurried() {
-            let end = book_rest(&mut lock(&RESTS_END), begun, now);
-            std::thread::sleep(end - now);
-        }
-        begun = Instant::now();
+/// Lets the thread that made it rest in [`pace`], until that thread drops it. It must not be held across an `await`.
+pub struct PacedWork {
+    is_nested: bool,
+}
+
+impl PacedWork {
+    pub fn begin() -> PacedWork {
+        let outer = TURN.get();
+        TURN.set(outer.or(Some(Instant::now())));
+        PacedWork { is_nested: outer.is_some() }
     }
 }
 
-/// Returns the end of the rest after a turn from `begun` to `now`. The rests of several threads follow each other.
-fn book_rest(rests_end: &mut Option<Instant>, begun: Instant, now: Instant) -> Instant {
-    let from = rests_end.map_or(now, |end| end.max(now));
-    *rests_end.insert(from + (now - begun).min(FILE_TURN_MAX) * FILE_REST_FACTOR)
+impl Drop for PacedWork {
+    fn drop(&mut self) {
+        if !self.is_nested {
+            TURN.set(None);
+        }
+    }
+}
+
+/// Returns true if this thread does [`PacedWork`] and nobody hurries.
+#[cfg(all(target_os = "linux", not(madsim)))]
+pub fn may_rest() -> bool {
+    TURN.get().is_some() && !is_hurried()
+}
+
+/// Rests if this thread does [`PacedWork`] and its turn is over. Long work calls this often.
+pub fn pace() {
+    let Some(begun) = TURN.get().filter(|begun| begun.elapsed() >= FILE_TURN) else { return };
+    let (mut schedule, now) = (lock(&SCHEDULE), Instant::now());
+    if let Some(end) = schedule.book_rest(begun, now) {
+        let rests = |schedule: &mut Schedule| !schedule.is_hurried(Instant::now());
+        drop(HURRY_BEGINS.wait_timeout_while(schedule, end - now, rests));
+    }
+    TURN.set(Some(Instant::now()));
+}
+
+/// Returns the end of the rest after a turn that began at `begun`, for a thread that has other work meanwhile.
+pub fn book_rest(begun: Instant) -> Option<Instant> {
+    lock(&SCHEDULE).book_rest(begun, Instant::now())
 }
 
 #[cfg(test)]
@@ -126,12 +185,24 @@ mod tests {
 
     #[test]
     fn rests_of_threads_follow_each_other_and_are_bounded() {
-        let (begun, mut rests_end) = (Instant::now(), None);
+        let (begun, mut schedule) = (Instant::now(), Schedule::EMPTY);
         let (now, rest) = (begun + FILE_TURN, FILE_TURN * FILE_REST_FACTOR);
-        assert_eq!(book_rest(&mut rests_end, begun, now), now + rest);
-        assert_eq!(book_rest(&mut rests_end, begun, now), now + 2 * rest);
+        assert_eq!(schedule.book_rest(begun, now), Some(now + rest));
+        assert_eq!(schedule.book_rest(begun, now), Some(now + 2 * rest));
         // A long turn waited for the disk, most of the time.
         let late = begun + 1_000 * rest;
-        assert_eq!(book_rest(&mut rests_end, begun, late), late + FILE_TURN_MAX * FILE_REST_FACTOR);
+        assert_eq!(schedule.book_rest(begun, late), Some(late + FILE_TURN_MAX * FILE_REST_FACTOR));
+        schedule.hurry_end = Some(late + rest);
+        assert_eq!(schedule.book_rest(begun, late), None);
+    }
+
+    #[test]
+    fn thread_has_turns_only_within_its_outermost_work() {
+        let outer = PacedWork::begin();
+        drop(PacedWork::begin());
+        assert!(TURN.get().is_some());
+        drop(outer);
+        pace();
+        assert_eq!(TURN.get(), None);
     }
 }

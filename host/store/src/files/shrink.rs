@@ -9,7 +9,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::pace::{is_hurried, pace};
+use super::pace::{PacedWork, is_hurried, pace};
 use crate::limits::SHRINK_BYTES;
 
 /// A file that is about to be deleted or replaced. Its room comes back when this is dropped, at the latest.
@@ -26,7 +26,7 @@ impl DoomedFile {
         let Some(file) = self.0 else { return };
         let unused =
             file.metadata().ok().filter(|found| found.nlink() == 0 && is_only_opener(&file));
-        let (mut bytes, mut pace) = (unused.map_or(0, |found| found.len()), pace());
+        let (mut bytes, _paced) = (unused.map_or(0, |found| found.len()), PacedWork::begin());
         // After an error the close frees the rest.
         while bytes > SHRINK_BYTES && file.set_len(bytes - SHRINK_BYTES).is_ok() && !is_hurried() {
             bytes -= SHRINK_BYTES;
@@ -41,7 +41,7 @@ impl DoomedFile {
 pub fn evict(file: &File) {
     use rustix::fs::{Advice, fadvise};
 
-    let (bytes, mut pace) = (file.metadata().map_or(0, |found| found.len()), pace());
+    let bytes = file.metadata().map_or(0, |found| found.len());
     for at in (0..bytes).step_by(SHRINK_BYTES as usize).take_while(|_| !is_hurried()) {
         // It is only advice.
         let _ = fadvise(file, at, std::num::NonZeroU64::new(SHRINK_BYTES), Advice::DontNeed);

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::RawFd;
 
 /// Writes the changed pages of `file` to its disk.
 #[cfg(all(target_os = "linux", not(madsim)))]
@@ -15,7 +16,7 @@ pub fn write_back(file: &File) -> io::Result<()> {
     use crate::limits::WRITE_BACK_BYTES;
 
     let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    let (bytes, mut pace) = (file.metadata()?.len(), super::pace());
+    let bytes = file.metadata()?.len();
     for at in (0..bytes).step_by(WRITE_BACK_BYTES).take_while(|_| !super::is_hurried()) {
         // SAFETY: the call takes numbers alone, and `file` keeps the descriptor open.
         let result = unsafe {
@@ -26,7 +27,7 @@ pub fn write_back(file: &File) -> io::Result<()> {
             // Some sandboxes lack the call.
             return if error.kind() == io::ErrorKind::Unsupported { Ok(()) } else { Err(error) };
         }
-        pace();
+        super::pace();
     }
     Ok(())
 }
@@ -36,3 +37,22 @@ pub fn write_back(file: &File) -> io::Result<()> {
 pub fn write_back(_file: &File) -> io::Result<()> {
     Ok(())
 }
+
+/// Notes that this thread writes `bytes` to `file`. Paced work sends the file's changes on their way after each
+/// [`WRITE_BACK_BYTES`]: that work takes seconds, and a sync by another thread or by the system would write them all at once.
+#[cfg(all(target_os = "linux", not(madsim)))]
+pub fn write_behind(file: RawFd, bytes: usize) {
+    thread_local! {
+        static WRITTEN: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    }
+    let written = WRITTEN.get() + bytes;
+    WRITTEN.set(written % crate::limits::WRITE_BACK_BYTES);
+    if written >= crate::limits::WRITE_BACK_BYTES && super::pace::may_rest() {
+        // SAFETY: the call takes numbers alone. It does not wait, so the next sync still reports an error of the disk.
+        unsafe { libc::sync_file_range(file, 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+}
+
+/// Does nothing.
+#[cfg(not(all(target_os = "linux", not(madsim))))]
+pub fn write_behind(_file: RawFd, _bytes: usize) {}

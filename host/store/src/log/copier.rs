@@ -24,9 +24,10 @@ use redb::{Database, Durability, ReadTransaction, ReadableTable, WriteTransactio
 use tokio::sync::mpsc;
 
 use super::folder::LogFolder;
+use super::frame::has_pieces;
 use super::request::LogRequest;
 use super::tables::{BOUNDS, ENTRIES, META, PIECES};
-use crate::files::{DoomedFile, Hurry, pace};
+use crate::files::{DoomedFile, Hurry, PacedWork, pace};
 use crate::limits::{LOG_COPY_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES};
 use crate::runtime::{Worker, spawn_worker};
 
@@ -146,6 +147,7 @@ fn copy_to_new(
         Some(copy) => copy,
         None => folder.make_copy(Database::builder().set_cache_size(LOG_PAGE_CACHE_BYTES))?,
     };
+    let _paced = PacedWork::begin();
     for (shard, from) in changes {
         copy_entries(view, &copy, *shard, *from, Pass::Background(is_stopped))?;
     }
@@ -165,7 +167,7 @@ pub fn copy_entries(
     let shard = shard.get();
     let (entries, pieces) = (view.open_table(ENTRIES)?, view.open_table(PIECES)?);
     let mut rows = entries.range((shard, from)..=(shard, u64::MAX))?.peekable();
-    let (mut is_first, mut pace) = (true, pace());
+    let mut is_first = true;
     while is_first || rows.peek().is_some() {
         let transaction = pass.begin(copy)?;
         {
@@ -183,6 +185,10 @@ pub fn copy_entries(
                 let (key, row) = (key.value(), row.value());
                 new_entries.insert(key, row)?;
                 bytes += row.len();
+                // A search for pieces would read the nearest one, of up to 1 MiB, for each small entry.
+                if !has_pieces(row) {
+                    continue;
+                }
                 for piece in pieces.range((shard, key.1, 0)..=(shard, key.1, u16::MAX))? {
                     let (key, piece) = piece?;
                     new_pieces.insert(key.value(), piece.value())?;
@@ -193,7 +199,7 @@ pub fn copy_entries(
         transaction.commit()?;
         is_first = false;
         // A rest for each of many shards would make a pass so long that the next has as much to copy.
-        if matches!(pass, Pass::Background(_)) && rows.peek().is_some() {
+        if rows.peek().is_some() {
             pace();
         }
     }
@@ -218,4 +224,38 @@ pub fn copy_bounds(view: &ReadTransaction, copy: &Database) -> Result<(), redb::
     }
     transaction.commit()?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use redb::ReadableDatabase;
+
+    use super::*;
+    use crate::log::rows::EntryRows;
+    use crate::tests::disk::Power;
+    use crate::tests::{SHARD, entry};
+
+    #[test]
+    fn storage_copy_reads_no_large_entry_again_for_the_small_ones() {
+        let disks = [Arc::default(), Arc::default()];
+        let [log, copy] = disks.each_ref().map(|disk| {
+            let mut builder = Database::builder();
+            builder
+                .set_cache_size(LOG_PAGE_CACHE_BYTES)
+                .create_with_backend(Power::on(disk))
+                .unwrap()
+        });
+        let transaction = log.begin_write().unwrap();
+        let mut rows = EntryRows::open(&transaction).unwrap();
+        for index in 1..=200 {
+            let bytes = if index <= 12 { 1 << 20 } else { 100 };
+            rows.insert(SHARD, &entry(1, index, bytes)).unwrap();
+        }
+        drop(rows);
+        transaction.commit().unwrap();
+        disks[0].lock().unwrap().read_bytes = 0;
+        copy_entries(&log.begin_read().unwrap(), &copy, SHARD, 0, Pass::Last).unwrap();
+        let read = disks[0].lock().unwrap().read_bytes >> 20;
+        assert!(read <= 3 * 12, "{read} MiB were read for 12 MiB");
+    }
 }

@@ -55,6 +55,11 @@ pub fn entry_bytes(row: &[u8]) -> usize {
     }
 }
 
+/// Returns true if the row has only the end of its entry.
+pub fn has_pieces(row: &[u8]) -> bool {
+    row.get(FRAME_HEAD_BYTES) == Some(&END_FORM)
+}
+
 /// Reads a row that has a whole entry; its checksum and its place must be right.
 pub fn read(shard: u16, index: u64, row: &[u8]) -> io::Result<RaftEntry> {
     let bytes = checked(shard, index, row)?;
@@ -63,7 +68,7 @@ pub fn read(shard: u16, index: u64, row: &[u8]) -> io::Result<RaftEntry> {
 
 /// Reads a row that has the end of an entry; `None` if the row has the whole.
 pub fn read_end(shard: u16, index: u64, row: &[u8]) -> io::Result<Option<EntryEnd<'_>>> {
-    if row.get(FRAME_HEAD_BYTES) != Some(&END_FORM) {
+    if !has_pieces(row) {
         return Ok(None);
     }
     let bytes = &checked(shard, index, row)?[1..];

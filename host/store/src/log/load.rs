@@ -24,6 +24,7 @@ use super::tables::{
 use super::tail::{ShardTail, Tail};
 use crate::error::{ForeignLogSnafu, Identity, StoreError};
 use crate::limits::LOG_ENTRY_OVERHEAD_BYTES;
+use crate::limits::LOG_START_PURGE_BYTES;
 use crate::types::{LogId, RaftEntry};
 
 type ReadError = Box<dyn Error + Send + Sync>;
@@ -164,7 +165,8 @@ fn finish_purges(db: &Database) -> Result<bool, redb::Error> {
             if let (shard, PURGED) = key.value()
                 && let Ok(upto) = aspen_core::codec::decode::<LogId>(value.value())
             {
-                finished &= entries.purge(ShardId::new(shard), upto.index)?;
+                let mut budget = LOG_START_PURGE_BYTES;
+                finished &= entries.purge(ShardId::new(shard), upto.index, &mut budget)?;
             }
         }
     }

@@ -3,7 +3,6 @@
 //! Promises that a file that cannot be trusted is refused when it is opened, and that the end of the last
 //! handle ends the writer and releases the file.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -171,7 +170,7 @@ impl Log {
             requests,
             failure: Arc::clone(&failure),
             commits: commits.clone(),
-            purging: BTreeMap::new(),
+            purging: Default::default(),
             since_committed: 0,
             has_deleted: true,
             exchange,

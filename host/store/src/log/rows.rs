@@ -22,7 +22,7 @@ use redb::{ReadableTable, WriteTransaction};
 
 use super::frame::{self, FRAME_HEAD_BYTES};
 use super::tables::{ENTRIES, EntryKey, PIECES, PieceKey};
-use crate::limits::{LOG_PURGE_BYTES_MAX, LOG_PURGE_ENTRIES_MAX};
+use crate::limits::LOG_PURGE_ENTRY_BYTES;
 use crate::types::RaftEntry;
 
 /// The page of redb, which nothing here can change.
@@ -46,19 +46,22 @@ pub struct EntryRows<'a> {
     pieces: redb::Table<'a, PieceKey, &'static [u8]>,
     /// Room for the bytes of an entry.
     bytes: Vec<u8>,
+    /// The [`purge_cost`] of the entries that were inserted.
+    pub inserted: usize,
 }
 
 impl<'a> EntryRows<'a> {
     /// Opens the tables, which are made if they are missing.
     pub fn open(transaction: &'a WriteTransaction) -> Result<Self, redb::Error> {
         let (entries, pieces) = (transaction.open_table(ENTRIES)?, transaction.open_table(PIECES)?);
-        Ok(Self { entries, pieces, bytes: vec![] })
+        Ok(Self { entries, pieces, bytes: vec![], inserted: 0 })
     }
 
     /// Stores an entry. The log ends before the entry.
     pub fn insert(&mut self, shard: ShardId, entry: &RaftEntry) -> Result<(), redb::Error> {
         let (shard, index) = (shard.get(), entry.log_id.index);
         frame::write(entry, &mut self.bytes);
+        self.inserted += purge_cost(self.bytes.len() - FRAME_HEAD_BYTES);
         if self.bytes.len() <= ROW_BYTES_MAX {
             self.entries.insert((shard, index), self.bytes.as_slice())?;
             return Ok(());
@@ -82,15 +85,20 @@ impl<'a> EntryRows<'a> {
         Ok(())
     }
 
-    /// Deletes a chunk of a shard's entries up to index `upto`; returns true if none is left.
-    pub fn purge(&mut self, shard: ShardId, upto: u64) -> Result<bool, redb::Error> {
-        let (mut end, mut bytes) = (None, 0);
-        let rows = self.entries.range((shard.get(), 0)..=(shard.get(), upto))?;
-        for row in rows.take(LOG_PURGE_ENTRIES_MAX) {
+    /// Deletes a shard's first entries, up to index `upto`, while `budget` is left; returns true if all are gone. Each
+    /// entry takes its [`purge_cost`] from the budget.
+    pub fn purge(
+        &mut self,
+        shard: ShardId,
+        upto: u64,
+        budget: &mut usize,
+    ) -> Result<bool, redb::Error> {
+        let mut end = None;
+        for row in self.entries.range((shard.get(), 0)..=(shard.get(), upto))? {
             let (key, row) = row?;
             end = Some(key.value().1);
-            bytes += frame::entry_bytes(row.value());
-            if bytes >= LOG_PURGE_BYTES_MAX {
+            *budget = budget.saturating_sub(purge_cost(frame::entry_bytes(row.value())));
+            if *budget == 0 {
                 break;
             }
         }
@@ -98,6 +106,11 @@ impl<'a> EntryRows<'a> {
         self.remove(shard, 0, end)?;
         Ok(end == upto)
     }
+}
+
+/// Returns the work of deleting an entry of this length, in bytes.
+fn purge_cost(bytes: usize) -> usize {
+    bytes + LOG_PURGE_ENTRY_BYTES
 }
 
 /// Returns the length of the next piece of an entry of which `rest` bytes are left; `None` if they stay in

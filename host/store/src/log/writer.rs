@@ -10,7 +10,7 @@
 //!
 //! Promises that requests of one shard take effect in the order in which they were sent, that no
 //! request is answered with success before it is on disk, and that after the first failure everything
-//! is refused: the content of a failing disk is not known. Old entries are deleted in bounded chunks,
+//! is refused: the content of a failing disk is not known. Old entries are deleted in small steps,
 //! between other requests, and nobody waits for the end.
 
 use std::collections::BTreeMap;
@@ -24,18 +24,19 @@ use aspen_core::defect::{Defect, is_planted};
 use aspen_core::function::Histogram;
 use aspen_core::ids::ShardId;
 use bytes::Bytes;
-use futures::FutureExt;
 use redb::Database;
 use tokio::sync::mpsc;
 
 use super::exchange::{Exchange, OpenDatabase, Purges};
 use super::journal::Journal;
+use super::purge::Purging;
 use super::request::LogRequest;
 use super::rows::EntryRows;
 use super::tables::{BOUNDS, COMMITTED, IDENTITY, META, PROMISED, PURGED, VOTE};
 use super::tail::{ShardTail, ShardTails, cost};
 use crate::error::{Identity, StoreError, chain};
 use crate::limits::{JOURNAL_RECORD_BYTES_MAX, LOG_COMMITTED_INTERVAL, LOG_REQUESTS_MAX};
+use crate::runtime::block_until;
 use crate::sync::lock;
 use crate::types::LogId;
 
@@ -57,8 +58,7 @@ pub struct LogWriter {
     pub failure: Failure,
     /// Microseconds of each write.
     pub commits: Arc<Mutex<Histogram>>,
-    /// Deletions not finished: shard to the last index to delete.
-    pub purging: BTreeMap<ShardId, u64>,
+    pub purging: Purging,
     /// Writes since the last one that stored the committed entries.
     pub since_committed: u32,
     /// True if entries were deleted since the size of the file was last looked at.
@@ -122,7 +122,7 @@ impl LogWriter {
         if self.purging.is_empty() {
             return receive.await > 0;
         }
-        receive.now_or_never().is_none_or(|received| received > 0)
+        block_until(self.purging.rest_end(), receive).is_none_or(|received| received > 0)
     }
 
     /// Goes over to a copy of the file if one is ready; begins to make one if the file has become too large.
@@ -150,10 +150,7 @@ impl LogWriter {
         if let Some(exchange) = &mut self.exchange {
             exchange.close(old);
         }
-        for (shard, upto) in purges {
-            let last = self.purging.entry(shard).or_default();
-            *last = upto.max(*last);
-        }
+        purges.into_iter().for_each(|(shard, upto)| self.purging.add(shard, upto));
     }
 
     /// Does as [`Self::write_durably`], and remembers a failure for good. redb may panic on damaged pages: that
@@ -164,7 +161,7 @@ impl LogWriter {
         is_last: bool,
     ) -> Result<(), String> {
         if let Some(failure) = self.failure.get() {
-            self.purging.clear();
+            self.purging = Purging::default();
             return Err(failure.clone());
         }
         let begun = Instant::now();
@@ -187,7 +184,7 @@ impl LogWriter {
     fn fail(&mut self, error: &str) -> String {
         let error = format!("{error}; the log takes nothing more until this node restarts");
         tracing::error!("{error}");
-        self.purging.clear();
+        self.purging = Purging::default();
         self.failure.get_or_init(|| error).clone()
     }
 
@@ -198,7 +195,8 @@ impl LogWriter {
         is_last: bool,
     ) -> Result<(), redb::Error> {
         self.since_committed += 1;
-        let needs_redb = is_last || !self.purging.is_empty();
+        let (begun, is_purge_due) = (Instant::now(), self.purging.is_due());
+        let needs_redb = is_last || is_purge_due;
         if self.system_has_committed() {
             self.since_committed = LOG_COMMITTED_INTERVAL;
         } else if !needs_redb && self.write_to_journal(requests)? {
@@ -216,6 +214,9 @@ impl LogWriter {
         self.commit(requests, row, is_last)?;
         if has_journaled {
             self.journal.restart();
+        }
+        if is_purge_due {
+            self.purging.rest(begun);
         }
         Ok(())
     }
@@ -256,7 +257,8 @@ impl LogWriter {
             for request in requests {
                 self.write(request, &mut entries, &mut rows)?;
             }
-            self.purge_chunks(&mut entries)?;
+            self.has_deleted |= !self.purging.is_empty();
+            self.purging.step(&mut entries)?;
         }
         if is_last || self.since_committed >= LOG_COMMITTED_INTERVAL {
             self.since_committed = 0;
@@ -296,8 +298,7 @@ impl LogWriter {
                 if lock(&tail.memory).restores(Some(*upto)) {
                     rows.delete(tail.shard, PROMISED);
                 }
-                let last = self.purging.entry(tail.shard).or_default();
-                *last = upto.index.max(*last);
+                self.purging.add(tail.shard, upto.index);
             }
             LogRequest::Forget { tail, .. } => self.forget(tail, entries, rows)?,
             LogRequest::Close { .. } | LogRequest::Copied { .. } => {}
@@ -305,15 +306,14 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Deletes all of a shard's log but its vote and its promise. As a rule few entries are left: the
-    /// purge before this request deletes them between other requests.
+    /// Deletes all of a shard's log but its vote and its promise, in one step.
     fn forget(
         &mut self,
         tail: &ShardTail,
         entries: &mut EntryRows<'_>,
         rows: &mut BoundRows,
     ) -> Result<(), redb::Error> {
-        self.purging.remove(&tail.shard);
+        self.purging.cancel(tail.shard);
         entries.remove(tail.shard, 0, u64::MAX)?;
         rows.delete(tail.shard, PURGED);
         rows.delete(tail.shard, COMMITTED);
@@ -321,17 +321,6 @@ impl LogWriter {
         memory.committed_unsaved = false;
         if let Some(promised) = memory.promise() {
             rows.set(tail.shard, PROMISED, encode(&promised));
-        }
-        Ok(())
-    }
-
-    /// Deletes the next chunk of every unfinished deletion.
-    fn purge_chunks(&mut self, entries: &mut EntryRows<'_>) -> Result<(), redb::Error> {
-        self.has_deleted |= !self.purging.is_empty();
-        for (shard, upto) in std::mem::take(&mut self.purging) {
-            if !entries.purge(shard, upto)? {
-                self.purging.insert(shard, upto);
-            }
         }
         Ok(())
     }

@@ -8,10 +8,13 @@
 
 use std::future::Future;
 use std::io;
-#[cfg(not(madsim))]
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 #[cfg(not(madsim))]
 use std::thread::ThreadId;
+use std::time::Instant;
 
 use tokio::sync::oneshot;
 
@@ -42,6 +45,24 @@ impl Worker {
             Some(ended) => ended.await.is_ok(),
             None => true,
         }
+    }
+}
+
+/// Blocks a worker's own thread until `future` is ready or `end` has come: such a thread has no timers. Without an end
+/// the future is asked once.
+pub fn block_until<T>(end: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+    struct Unpark(thread::Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    let (mut future, waker) = (pin!(future), Waker::from(Arc::new(Unpark(thread::current()))));
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return Some(output);
+        }
+        thread::park_timeout(end?.checked_duration_since(Instant::now())?);
     }
 }
 

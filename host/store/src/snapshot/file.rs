@@ -52,9 +52,9 @@ impl SnapshotFile {
         let bytes = file.metadata().context(FileSnafu { what, path })?.len();
         let path = path.to_path_buf();
         let mut sealed = Self { path, bytes, checksum: [0; 32], file: Arc::new(file) };
-        let mut pace = files::pace();
+        let _paced = files::PacedWork::begin();
         sealed.checksum = sealed.each_chunk(|_| {
-            pace();
+            files::pace();
             Ok(())
         })?;
         Ok(sealed)

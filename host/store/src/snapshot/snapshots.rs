@@ -80,11 +80,10 @@ impl Snapshots {
         let path = self.fresh("snapshot");
         let vacuum = || -> Result<SnapshotMeta, StateFileError> {
             let mut db = state::open_read_only(from)?;
-            let (mut pace, begun) = (files::pace(), Instant::now());
+            let (mut paced, begun) = (Some(files::PacedWork::begin()), Instant::now());
             let look = move || {
-                if begun.elapsed() < SNAPSHOT_RESTS_MAX {
-                    pace();
-                }
+                drop(paced.take_if(|_| begun.elapsed() > SNAPSHOT_RESTS_MAX));
+                files::pace();
                 false
             };
             db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look))?;

@@ -171,6 +171,7 @@ pub fn close(db: Connection) -> Result<(), StateFileError> {
 }
 
 fn connect(path: &Path, flags: OpenFlags) -> Result<Connection, StateFileError> {
+    super::paced_io::install();
     // SQLite takes a path that begins with `file:` for a URI.
     let path = Path::new(".").join(path);
     let db = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;

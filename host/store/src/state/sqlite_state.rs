@@ -27,7 +27,10 @@ use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
 use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
 use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
-use crate::files::{evict, is_hurried, sync_folder, sync_if_present, with_suffix, write_back};
+use crate::files::{
+    DoomedFile, evict, is_hurried, remove_database, sync_folder, sync_if_present, with_suffix,
+    write_back,
+};
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
 };
@@ -207,7 +210,6 @@ impl SqliteState {
         if cfg!(madsim) || is_hurried() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
-        self.write_back_wal()?;
         let (what, path) = ("checkpointing", &self.path);
         sync(path)?;
         let file = match &mut self.file {
@@ -271,6 +273,18 @@ impl SqliteState {
         Ok(())
     }
 
+    /// Closes and deletes the files, after [`Self::go_over_to`].
+    pub fn remove(self) -> Result<(), StoreError> {
+        // Without this the close only takes longer.
+        let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
+        let path = self.path.clone();
+        drop(self);
+        let doomed = [with_suffix(&path, "-wal"), path.clone()].map(|path| DoomedFile::hold(&path));
+        remove_database(&path)?;
+        doomed.into_iter().for_each(DoomedFile::shrink);
+        Ok(())
+    }
+
     /// Returns the length of the write-ahead log.
     pub fn wal_bytes(&self) -> u64 {
         std::fs::metadata(with_suffix(&self.path, "-wal")).map_or(0, |wal| wal.len())
@@ -285,6 +299,9 @@ impl SqliteState {
 /// writing to the file.
 pub fn sync(path: &Path) -> Result<(), StoreError> {
     let wal = with_suffix(path, "-wal");
+    if let Ok(file) = File::open(&wal) {
+        write_back(&file).context(FileSnafu { what: "syncing", path: &wal })?;
+    }
     sync_if_present(&wal)?;
     sync_folder(&wal)
 }

@@ -23,23 +23,40 @@ pub struct MovedState {
     pub file: StateFile,
 }
 
-/// Empties the write-ahead log of the state in `current`, and copies the state to a new file if most of the
-/// old one is empty.
+/// Copies the state in `current` to a new file if most of the old one is empty; else empties its write-ahead log.
 pub fn tidy(
     state: &mut SqliteState,
     current: &StateFile,
 ) -> Result<Option<MovedState>, StoreError> {
-    let path = &current.path;
-    state.prepare_checkpoint()?;
-    let emptied = match state.wal_bytes() > WAL_AT_REST_BYTES_MAX {
-        true => state.checkpoint(),
-        false => Ok(()),
-    };
-    let (used, free) = match emptied.and_then(|()| state.page_bytes()) {
+    // First the copy: a checkpoint before it would fill a file that is about to be deleted.
+    let moved = move_if_mostly_empty(state, current)?;
+    if moved.is_none() && state.wal_bytes() > WAL_AT_REST_BYTES_MAX {
+        state.prepare_checkpoint()?;
+        unless_interrupted(state.checkpoint(), "checkpointing", &current.path)?;
+    }
+    Ok(moved)
+}
+
+fn unless_interrupted<T>(
+    result: Result<T, rusqlite::Error>,
+    what: &'static str,
+    path: &Path,
+) -> Result<Option<T>, StoreError> {
+    match result {
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::OperationInterrupted) => {
-            return Ok(None);
+            Ok(None)
         }
-        pages => pages.context(StateStorageSnafu { what: "checkpointing", path })?,
+        result => result.map(Some).context(StateStorageSnafu { what, path }),
+    }
+}
+
+fn move_if_mostly_empty(
+    state: &mut SqliteState,
+    current: &StateFile,
+) -> Result<Option<MovedState>, StoreError> {
+    let path = &current.path;
+    let Some((used, free)) = unless_interrupted(state.page_bytes(), "counting pages", path)? else {
+        return Ok(None);
     };
     if free <= STATE_WASTE_BYTES_MAX.max(used) || !files::has_room(path, used) {
         return Ok(None);

@@ -27,6 +27,7 @@ pub struct Disk {
     pub budget: Option<u32>,
     powered: u32,
     pub syncs: u32,
+    pub read_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -89,7 +90,10 @@ impl redb::StorageBackend for Power {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let at = offset as usize;
-        self.with(0, |disk| out.copy_from_slice(&disk.view[at..at + out.len()]))
+        self.with(0, |disk| {
+            disk.read_bytes += out.len();
+            out.copy_from_slice(&disk.view[at..at + out.len()]);
+        })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

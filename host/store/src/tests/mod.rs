@@ -2,7 +2,7 @@
 
 mod buffer;
 mod conformance;
-mod disk;
+pub mod disk;
 mod divergence;
 mod equality;
 mod exchange;
