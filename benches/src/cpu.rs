@@ -34,3 +34,11 @@ pub fn machine() -> String {
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!("{cores} cores, {}, Linux {}", model.map_or("", |(_, model)| model), kernel.trim())
 }
+
+/// Returns the ticks of all cores since the machine started: those that a hypervisor gave to other machines, and all
+/// (proc_stat(5), the eighth number of `cpu` and the first eight).
+pub fn stolen_and_all_ticks() -> (u64, u64) {
+    let text = fs::read_to_string("/proc/stat").unwrap_or_default();
+    let ticks = text.split_whitespace().skip(1).take(8).filter_map(|ticks| ticks.parse().ok());
+    ticks.fold((0, 0), |(_, all), ticks: u64| (ticks, all + ticks))
+}

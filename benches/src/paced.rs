@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_real as tokio;
 
 use crate::failure::Failure;
-use crate::load;
+use crate::{cpu, load};
 
 /// The keys that are written again and again, with values of 100 bytes.
 const HOT_KEYS: u64 = 100_000;
@@ -54,6 +54,8 @@ pub struct WriteDelays {
     latencies: Vec<(Duration, u64)>,
     failed: u64,
     seconds: f64,
+    /// The part of the cores' time that other machines took: a tenth doubles the p99.
+    stolen: f64,
 }
 
 impl WriteDelays {
@@ -74,12 +76,13 @@ impl WriteDelays {
             self.latencies[at].0.as_secs_f64() * 1e3
         };
         println!(
-            "{what:<34} {:>6.0} writes/s  p50 {:>7.2} ms  p99 {:>7.2} ms  longest {:>7.2} ms  {} failed",
+            "{what:<34} {:>6.0} writes/s  p50 {:>7.2} ms  p99 {:>7.2} ms  longest {:>7.2} ms  {} failed  {:.0}% stolen",
             self.latencies.len() as f64 / self.seconds,
             at(500),
             at(990),
             at(1000),
-            self.failed
+            self.failed,
+            100.0 * self.stolen
         );
         at(990)
     }
@@ -88,7 +91,7 @@ impl WriteDelays {
 /// Writes `rate` times a second until `stop`.
 async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<WriteDelays, Failure> {
     let (begun, next) = (Instant::now(), Arc::new(AtomicU64::new(0)));
-    let mut tasks = JoinSet::new();
+    let (mut tasks, before) = (JoinSet::new(), cpu::stolen_and_all_ticks());
     for _ in 0..CLIENTS {
         let (client, next, stop) = (client.clone(), next.clone(), stop.clone());
         tasks.spawn(async move {
@@ -111,5 +114,7 @@ async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<Writ
         latencies.extend(of_one);
         failed += failed_of_one;
     }
-    Ok(WriteDelays { latencies, failed, seconds: begun.elapsed().as_secs_f64() })
+    let after = cpu::stolen_and_all_ticks();
+    let stolen = (after.0 - before.0) as f64 / (after.1 - before.1).max(1) as f64;
+    Ok(WriteDelays { latencies, failed, seconds: begun.elapsed().as_secs_f64(), stolen })
 }
