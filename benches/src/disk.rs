@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aspen_client::Client;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -26,8 +26,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time after the last answer in which the nodes still apply and flush the large writes.
 const TAIL: Duration = Duration::from_secs(5);
 
-/// The time in which a node gives all room back.
-const REST: Duration = Duration::from_secs(90);
+/// The first seconds of a cluster are not its usual ones.
+const WARM_UP: Duration = Duration::from_secs(30);
+
+/// The room has come back when a node takes no more than this: its logs may keep most of it.
+const BYTES_AT_REST: u64 = 400 << 20;
+
+/// The longest wait for that.
+const RETURN_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Small writes a second, before the large ones, while room comes back, and after.
 const RATE: u64 = 1_000;
@@ -41,8 +47,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let cluster = Cluster::start(folder.path(), 3, SHARDS)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
-    // The first seconds of a cluster are not its usual ones.
-    std::thread::sleep(REST / 3);
+    std::thread::sleep(WARM_UP);
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(time);
     small.finish(&runtime)?.print("small writes before");
@@ -61,7 +66,11 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     // Most of the states is their change log: without it every kind of file has room to give back.
     cluster.run(&["retention", "--time", "0"])?;
     let small = PacedWrites::start(&runtime, &client, RATE);
-    std::thread::sleep(REST);
+    let begun = Instant::now();
+    while bytes(&node) > BYTES_AT_REST && begun.elapsed() < RETURN_TIME_MAX {
+        std::thread::sleep(10 * LOOK_EVERY);
+    }
+    let return_time = begun.elapsed();
     let delays = small.finish(&runtime)?;
     println!("longest write of each second, ms: {:?}", delays.longest_by_second());
     delays.print("small writes while room comes back");
@@ -70,9 +79,11 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         mebibytes(sizes.get(sizes.len() / 2)),
         mebibytes(sizes.last()),
         mebibytes(Some(&after_tail)),
-        REST.as_secs(),
+        return_time.as_secs(),
         mebibytes(Some(&bytes(&node))),
     );
+    // The other nodes end their work.
+    std::thread::sleep(WARM_UP);
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(time);
     small.finish(&runtime)?.print("small writes after");

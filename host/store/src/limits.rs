@@ -66,9 +66,11 @@ pub const BACKLOG_WINDOW: Duration = Duration::from_secs(1);
 /// The time without rests after each [`BACKLOG_BYTES`] that came sooner: from 4 MiB a second on nothing rests.
 pub const BACKLOG_HURRY: Duration = Duration::from_millis(250);
 
-/// The time after which a snapshot rests no more: its view keeps the state's write-ahead log from being emptied.
-/// Writes that are too slow to hurry it bring at most 120 MiB in this time.
+/// The time after which a snapshot rests no more: neither the log nor the state gives room back meanwhile.
 pub const SNAPSHOT_RESTS_MAX: Duration = Duration::from_secs(120);
+
+/// Time between two looks of a resting snapshot at the write-ahead log that its view holds back.
+pub const SNAPSHOT_LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 // The Raft log.
 
@@ -124,6 +126,9 @@ pub const LOG_WASTE_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of one transaction of a copy of the log: a turn or two, for which the log's own commits wait
 /// on a slow disk.
 pub const LOG_COPY_BYTES: usize = 256 << 10;
+
+/// Bytes of such a transaction in a hurry: with an fsync for each, the copy must outrun the appends.
+pub const LOG_COPY_HURRIED_BYTES: usize = 1 << 20;
 
 /// Bytes of the last changes, for which commits of the log wait while a copy takes its place.
 pub const LOG_COPY_REST_MAX: u64 = 1 << 20;

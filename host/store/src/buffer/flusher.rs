@@ -190,9 +190,10 @@ impl FileTask {
     /// Does the work, gives the file back, and returns the writes of a flush.
     pub fn run(self) -> FlushedWrites {
         let Self { mut file, work, is_interrupted, done } = self;
+        let must_end = is_interrupted.clone();
         file.on_progress(move || {
             pace();
-            is_interrupted.load(Ordering::Relaxed)
+            must_end.load(Ordering::Relaxed)
         });
         let (mut file, result, written) = match work {
             FileWork::Flush(flush) => {
@@ -200,7 +201,7 @@ impl FileTask {
                 let result = file.write(&flush).map(|()| FileResult::Flushed(reached));
                 (file, result, (flush.memtables, flush.changes))
             }
-            FileWork::Tidy(current) => match tidy(&mut file, &current) {
+            FileWork::Tidy(current) => match tidy(&mut file, &current, &is_interrupted) {
                 Ok(Some(MovedState { state, file: moved })) => {
                     let result = FileResult::Moved { file: moved, old: Box::new(file) };
                     (state, Ok(result), FlushedWrites::default())

@@ -62,8 +62,8 @@ impl Schedule {
         self.rests_end
     }
 
-    fn end_rests(&mut self) {
-        if self.rests_end.take().is_some() {
+    fn end_rests(&self) {
+        if self.rests_end.is_some_and(|end| Instant::now() < end) {
             HURRY_BEGINS.notify_all();
         }
     }

@@ -35,7 +35,7 @@ impl DoomedFile {
     }
 }
 
-/// Takes a file out of the system's cache, with rests. Cutting the file then takes a third of the time: for a file that
+/// Takes a file out of the system's cache, piece by piece. Cutting the file then takes a third of the time: for a file that
 /// only SQLite may shorten.
 #[cfg(all(target_os = "linux", not(madsim)))]
 pub fn evict(file: &File) {

@@ -1,7 +1,7 @@
 //! Sending a file that was written without a sync to its disk, piece by piece.
 //!
 //! One sync of 64 MiB keeps a disk busy for up to a second, and every write of the Raft log waits behind it. Promises that
-//! the disk gets [`WRITE_BACK_BYTES`] at a time, with rests, until somebody hurries: one sync of the rest is faster.
+//! the disk gets [`WRITE_BACK_BYTES`] at a time, with rests if the work is paced, until somebody hurries: one sync of the rest is faster.
 //! Makes nothing durable: a sync follows. Source: sync_file_range(2); other systems than Linux skip this.
 
 use std::fs::File;

@@ -27,8 +27,10 @@ use super::folder::LogFolder;
 use super::frame::has_pieces;
 use super::request::LogRequest;
 use super::tables::{BOUNDS, ENTRIES, META, PIECES};
-use crate::files::{DoomedFile, Hurry, PacedWork, pace};
-use crate::limits::{LOG_COPY_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES};
+use crate::files::{DoomedFile, Hurry, PacedWork, is_hurried, pace};
+use crate::limits::{
+    LOG_COPY_BYTES, LOG_COPY_HURRIED_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES,
+};
 use crate::runtime::{Worker, spawn_worker};
 
 /// The first index of each shard that a copy does not have as the log has it.
@@ -179,7 +181,8 @@ pub fn copy_entries(
                 new_pieces.retain_in(pieces, |_, _| false)?;
             }
             let mut bytes = 0;
-            while bytes < LOG_COPY_BYTES
+            let bytes_max = if is_hurried() { LOG_COPY_HURRIED_BYTES } else { LOG_COPY_BYTES };
+            while bytes < bytes_max
                 && let Some((key, row)) = rows.next().transpose()?
             {
                 let (key, row) = (key.value(), row.value());

@@ -1,7 +1,8 @@
 //! Deleting old entries in small steps, between the appends.
 //!
-//! Promises that a transaction deletes little, however many shards purge at once, and yet more than it appends: so the
-//! deletion keeps up with any rate of writes. Steps that no append pays for rest as other work on files does (`files/pace.rs`).
+//! Promises that a transaction deletes little, however many shards purge at once, and yet as much as it appends: so the
+//! deletion keeps up with any rate of writes. Between two steps that delete more lies a rest (`files/pace.rs`); a hurry ends
+//! that rest at the next request.
 //! Leaves out the row that says up to where a log is purged: the writer stores that at once.
 
 use std::collections::BTreeMap;
@@ -54,7 +55,7 @@ impl Purging {
 
     /// Deletes some entries.
     pub fn step(&mut self, entries: &mut EntryRows<'_>) -> Result<(), redb::Error> {
-        let mut budget = LOG_PURGE_BYTES + entries.inserted;
+        let mut budget = entries.inserted + if self.is_due() { LOG_PURGE_BYTES } else { 0 };
         while budget > 0
             && let Some(first) = self.upto.first_entry()
         {

@@ -18,11 +18,12 @@ use std::time::Instant;
 use snafu::ResultExt;
 
 use super::file::{Snapshot, SnapshotFile};
+use super::held_view::HeldView;
 use super::manifest::{self, NAME, NEW_NAME};
 use super::receiver::SnapshotReceiver;
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files;
-use crate::limits::{FILE_LOOK_INSTRUCTIONS, SNAPSHOT_RESTS_MAX};
+use crate::limits::FILE_LOOK_INSTRUCTIONS;
 use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
 use crate::sync::lock;
 use crate::types::{LogId, SnapshotMeta};
@@ -80,9 +81,9 @@ impl Snapshots {
         let path = self.fresh("snapshot");
         let vacuum = || -> Result<SnapshotMeta, StateFileError> {
             let mut db = state::open_read_only(from)?;
-            let (mut paced, begun) = (Some(files::PacedWork::begin()), Instant::now());
+            let (mut paced, mut view) = (Some(files::PacedWork::begin()), HeldView::of(from));
             let look = move || {
-                drop(paced.take_if(|_| begun.elapsed() > SNAPSHOT_RESTS_MAX));
+                drop(paced.take_if(|_| view.costs_too_much(Instant::now())));
                 files::pace();
                 false
             };

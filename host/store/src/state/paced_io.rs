@@ -66,7 +66,7 @@ unsafe extern "C" fn paced_pwrite(file: c_int, from: *mut c_void, bytes: usize, 
     unsafe { PWRITE.wait()(file, from, bytes, at) }
 }
 
-#[cfg(all(test, target_os = "linux", target_pointer_width = "64"))]
+#[cfg(all(test, target_os = "linux", target_pointer_width = "64", not(madsim)))]
 mod tests {
     use super::*;
 

@@ -6,6 +6,7 @@
 //! the copy, or because the disk has no room. Leaves out when this is done (`apply/worker.rs`).
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rusqlite::ErrorCode;
 use snafu::ResultExt;
@@ -24,17 +25,22 @@ pub struct MovedState {
 }
 
 /// Copies the state in `current` to a new file if most of the old one is empty; else empties its write-ahead log.
+/// Begins nothing more once `is_interrupted` is true.
 pub fn tidy(
     state: &mut SqliteState,
     current: &StateFile,
+    is_interrupted: &AtomicBool,
 ) -> Result<Option<MovedState>, StoreError> {
     // First the copy: a checkpoint before it would fill a file that is about to be deleted.
     let moved = move_if_mostly_empty(state, current)?;
-    if moved.is_none() && state.wal_bytes() > WAL_AT_REST_BYTES_MAX {
-        state.prepare_checkpoint()?;
-        unless_interrupted(state.checkpoint(), "checkpointing", &current.path)?;
+    let must_end = || is_interrupted.load(Ordering::Relaxed);
+    if moved.is_some() || must_end() || state.wal_bytes() <= WAL_AT_REST_BYTES_MAX {
+        return Ok(moved);
     }
-    Ok(moved)
+    state.prepare_checkpoint()?;
+    unless_interrupted(state.checkpoint(), "checkpointing", &current.path)?;
+    // A disk that had no room for the copy may have it now.
+    if must_end() { Ok(None) } else { move_if_mostly_empty(state, current) }
 }
 
 fn unless_interrupted<T>(

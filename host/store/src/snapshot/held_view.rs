@@ -1,0 +1,58 @@
+//! The cost of the view that a snapshot holds while it is copied: the state's write-ahead log cannot be emptied meanwhile.
+//!
+//! Promises to say when the copy must rest no more. Leaves out the copy (`snapshots.rs`).
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use crate::files::with_suffix;
+use crate::limits::{CHECKPOINT_BYTES, SNAPSHOT_LOOK_INTERVAL, SNAPSHOT_RESTS_MAX};
+
+/// A view of a state that has just been opened.
+pub struct HeldView {
+    wal: PathBuf,
+    wal_bytes_max: u64,
+    begun: Instant,
+    looked: Instant,
+}
+
+impl HeldView {
+    /// Notes the beginning of a view of the state in file `path`.
+    pub fn of(path: &Path) -> HeldView {
+        let (wal, begun) = (with_suffix(path, "-wal"), Instant::now());
+        HeldView { wal_bytes_max: length(&wal) + CHECKPOINT_BYTES, wal, begun, looked: begun }
+    }
+
+    /// Returns true if the view is old, or the write-ahead log has grown by a checkpoint's worth. Is cheap to call often.
+    pub fn costs_too_much(&mut self, now: Instant) -> bool {
+        if now < self.looked + SNAPSHOT_LOOK_INTERVAL {
+            return false;
+        }
+        self.looked = now;
+        now > self.begun + SNAPSHOT_RESTS_MAX || length(&self.wal) > self.wal_bytes_max
+    }
+}
+
+fn length(path: &Path) -> u64 {
+    std::fs::metadata(path).map_or(0, |found| found.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_rests_until_its_view_is_old_or_holds_much_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.db");
+        let wal = std::fs::File::create(with_suffix(&path, "-wal")).unwrap();
+        wal.set_len(2 * CHECKPOINT_BYTES).unwrap();
+        let mut view = HeldView::of(&path);
+        let after = |view: &HeldView, looks: u32| view.begun + looks * SNAPSHOT_LOOK_INTERVAL;
+        assert!(!view.costs_too_much(after(&view, 1)), "the log was that long before");
+        wal.set_len(4 * CHECKPOINT_BYTES).unwrap();
+        assert!(view.costs_too_much(after(&view, 2)));
+        wal.set_len(0).unwrap();
+        assert!(view.costs_too_much(after(&view, 3) + SNAPSHOT_RESTS_MAX));
+    }
+}
