@@ -50,7 +50,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     std::thread::sleep(WARM_UP);
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(time);
-    small.finish(&runtime)?.print("small writes before");
+    small.finish(&runtime)?.print_with_calm("small writes before");
     let node = folder.path().join("node-1");
     let (stop, looks) = (Arc::new(AtomicBool::new(false)), stop_and_looks(&node));
     let stops = stop.clone();
@@ -61,7 +61,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     sizes.sort_unstable();
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(TAIL);
-    small.finish(&runtime)?.print("small writes right after the large");
+    small.finish(&runtime)?.print_with_calm("small writes right after the large");
     let after_tail = bytes(&node);
     // Most of the states is their change log: without it every kind of file has room to give back.
     cluster.run(&["retention", "--time", "0"])?;
@@ -73,7 +73,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let return_time = begun.elapsed();
     let delays = small.finish(&runtime)?;
     println!("longest write of each second, ms: {:?}", delays.longest_by_second());
-    delays.print("small writes while room comes back");
+    delays.print_with_calm("small writes while room comes back");
     println!(
         "while writing: half of the time at most {} MiB, never more than {} MiB; then {} MiB, and {} s later {} MiB",
         mebibytes(sizes.get(sizes.len() / 2)),
@@ -86,7 +86,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     std::thread::sleep(WARM_UP);
     let small = PacedWrites::start(&runtime, &client, RATE);
     std::thread::sleep(time);
-    small.finish(&runtime)?.print("small writes after");
+    small.finish(&runtime)?.print_with_calm("small writes after");
     runtime.block_on(client.close());
     cluster.stop()
 }

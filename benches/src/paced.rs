@@ -22,6 +22,9 @@ const HOT_VALUE: [u8; 100] = [b'h'; 100];
 /// Writes that may wait for their answers at a time.
 const CLIENTS: u64 = 512;
 
+/// The part of a second that may be stolen from a calm one: four ticks of two cores.
+const CALM_STOLEN_MAX: f64 = 0.02;
+
 fn hot_key(n: u64) -> String {
     format!("hot-{:012}", n % HOT_KEYS)
 }
@@ -54,8 +57,8 @@ pub struct WriteDelays {
     latencies: Vec<(Duration, u64)>,
     failed: u64,
     seconds: f64,
-    /// The part of the cores' time that other machines took: a tenth doubles the p99.
-    stolen: f64,
+    /// For each second the part of the cores' time that other machines took: a tenth doubles the p99.
+    stolen: Vec<f64>,
 }
 
 impl WriteDelays {
@@ -66,6 +69,20 @@ impl WriteDelays {
             longest[*second as usize] = latency.as_millis().max(longest[*second as usize]);
         }
         longest
+    }
+
+    /// Prints a line of all writes, and one of those in the seconds in which other machines left the cores alone.
+    pub fn print_with_calm(self, what: &str) {
+        let is_calm = |stolen: &f64| *stolen <= CALM_STOLEN_MAX;
+        let mut latencies = self.latencies.clone();
+        latencies.retain(|(_, second)| self.stolen.get(*second as usize).is_some_and(is_calm));
+        let stolen: Vec<f64> = self.stolen.iter().copied().filter(is_calm).collect();
+        self.print(what);
+        let seconds = stolen.len() as f64;
+        if !latencies.is_empty() {
+            let calm = WriteDelays { latencies, failed: 0, seconds, stolen };
+            calm.print(&format!("  in {seconds} calm seconds"));
+        }
     }
 
     /// Prints a line, and returns the p99 in milliseconds.
@@ -82,7 +99,7 @@ impl WriteDelays {
             at(990),
             at(1000),
             self.failed,
-            100.0 * self.stolen
+            100.0 * self.stolen.iter().sum::<f64>() / self.stolen.len().max(1) as f64
         );
         at(990)
     }
@@ -91,7 +108,7 @@ impl WriteDelays {
 /// Writes `rate` times a second until `stop`.
 async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<WriteDelays, Failure> {
     let (begun, next) = (Instant::now(), Arc::new(AtomicU64::new(0)));
-    let (mut tasks, before) = (JoinSet::new(), cpu::stolen_and_all_ticks());
+    let (mut tasks, stolen) = (JoinSet::new(), tokio::spawn(stolen_by_second(begun, stop.clone())));
     for _ in 0..CLIENTS {
         let (client, next, stop) = (client.clone(), next.clone(), stop.clone());
         tasks.spawn(async move {
@@ -114,7 +131,18 @@ async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<Writ
         latencies.extend(of_one);
         failed += failed_of_one;
     }
-    let after = cpu::stolen_and_all_ticks();
-    let stolen = (after.0 - before.0) as f64 / (after.1 - before.1).max(1) as f64;
-    Ok(WriteDelays { latencies, failed, seconds: begun.elapsed().as_secs_f64(), stolen })
+    let seconds = begun.elapsed().as_secs_f64();
+    Ok(WriteDelays { latencies, failed, seconds, stolen: stolen.await? })
+}
+
+async fn stolen_by_second(begun: Instant, stop: Arc<AtomicBool>) -> Vec<f64> {
+    let (mut parts, mut before) = (vec![], cpu::stolen_and_all_ticks());
+    while !stop.load(Ordering::Relaxed) {
+        tokio::time::sleep_until((begun + Duration::from_secs(parts.len() as u64 + 1)).into())
+            .await;
+        let after = cpu::stolen_and_all_ticks();
+        parts.push((after.0 - before.0) as f64 / (after.1 - before.1).max(1) as f64);
+        before = after;
+    }
+    parts
 }
