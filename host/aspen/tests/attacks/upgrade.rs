@@ -42,7 +42,9 @@ async fn process_cluster_of_an_earlier_build_is_upgraded_under_load() {
             &["cluster", "upgrade"],
         ] {
             let done = nodes.command(new, newer);
-            assert_eq!(done.status.success(), step == steps.len(), "{done:?}");
+            // While all nodes are of the earlier build, `cluster upgrade` finds nothing to begin.
+            let is_done = step == steps.len() || (program == earlier && newer[0] == "cluster");
+            assert_eq!(done.status.success(), is_done, "step {step}: {done:?}");
         }
     }
     // With packs.

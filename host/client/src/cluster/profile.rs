@@ -1,7 +1,7 @@
 //! Profiles: the settings with which functions run. They decide outcomes, as code and input do.
 
-use aspen_core::ids::{NodeId, ProfileId};
-use aspen_core::protocol::{NodeStatus, Request, Response};
+use aspen_core::ids::{NodeId, ProfileId, ShardId};
+use aspen_core::protocol::{ErrorReply, NodeStatus, Request, Response};
 
 use crate::client::Client;
 use crate::error::*;
@@ -61,7 +61,15 @@ impl Client {
                 _ => ProtocolSnafu.fail(),
             }
         });
-        switched.await.map(|_| ())
+        switched.await?;
+        // Leaders with an older program know nothing of the protocol's version. Every newer node checks it, leader or not.
+        let again = Request::SwitchProfile { shard: ShardId::new(0), profile };
+        for (_, answer) in self.ask_every_node(&again, Some).await {
+            if let Err(RequestError::Refused { refused: ErrorReply::Invalid { .. } }) = answer {
+                return answer.map(|_| ());
+            }
+        }
+        Ok(())
     }
 }
 

@@ -47,6 +47,7 @@ pub async fn before(
             led(node, *shard)?;
             check_signature(node, command).await?;
         }
+        Request::SwitchProfile { shard, .. } => drop(led(node, *shard)?),
         _ if let Some(change) = placement_change(request) => {
             led(node, ShardId::SYSTEM)?;
             if let Some(by) = invited(from.id, grant) {
