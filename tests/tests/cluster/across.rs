@@ -217,7 +217,9 @@ async fn cluster_across_shards_a_function_is_called_as_on_one() {
         panic!("{foreign}")
     };
     assert_eq!(key.to_string(), home(&b));
+    let begun = std::time::Instant::now();
     let done = call("transfer", &c, &args(&a, &b, 30)).await.unwrap();
+    let lone_call = begun.elapsed();
     assert_eq!(done.writes, 2, "whoever coordinates: its shard need not be touched");
     let poor = call("transfer", &a, &args(&a, &b, 71)).await.unwrap_err();
     assert!(matches!(poor, CallError::Aborted { .. }), "{poor}");
@@ -226,8 +228,10 @@ async fn cluster_across_shards_a_function_is_called_as_on_one() {
         panic!("{none}")
     };
 
-    // Many at once, of a client that asks again and again: each is done once.
-    let options = Options { attempt: Duration::from_millis(20), ..Options::default() };
+    // Many at once, of a client that asks again and again: each is done once. Three calls that conflict take longer
+    // than a lone one, on any machine; the answer to a repeat takes less.
+    let options =
+        Options { attempt: lone_call.max(Duration::from_millis(20)), ..Options::default() };
     let hasty = cluster.client_with(Options { limit: Duration::from_secs(60), ..options }).await;
     let mut workers = JoinSet::new();
     for (from, to) in [(&a, &b), (&b, &c), (&c, &a)] {

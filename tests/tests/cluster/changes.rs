@@ -160,6 +160,9 @@ async fn cluster_reads_the_past_until_it_is_forgotten() {
 
 const ACCOUNTS: u64 = 6;
 
+/// Of each of three payers.
+const PAYMENTS: u64 = 15;
+
 fn account(number: u64) -> String {
     format!("k{}", number % ACCOUNTS)
 }
@@ -171,7 +174,7 @@ fn cents(value: Option<&Value>) -> i64 {
 
 /// Moves money between accounts, most of them on different shards.
 async fn pay(client: &Client, payer: u64) {
-    for round in 0..15 {
+    for round in 0..PAYMENTS {
         let (from, to) = (account(payer), account(payer + 1 + round % 3));
         let paid = client.transact(|t| {
             let (from, to) = (from.clone(), to.clone());
@@ -186,17 +189,6 @@ async fn pay(client: &Client, payer: u64) {
     }
 }
 
-/// Everything that a watch of one second tells when nothing changes any more.
-async fn cuts(client: &Client) -> Vec<Cut> {
-    let options = WatchOptions { from: WatchFrom::Start, ..WatchOptions::default() };
-    let mut cuts = client.watch_cuts(KeyRange::prefix("k"), options).await.unwrap();
-    let mut told = vec![];
-    while let Ok(cut) = tokio::time::timeout(Duration::from_secs(1), cuts.next()).await {
-        told.push(cut.unwrap());
-    }
-    told
-}
-
 /// Money moves between shards while the changes are followed. At every moment of which the changes tell, a scan finds
 /// the keys as the changes made them, and as much money as there is.
 #[tokio::test(flavor = "multi_thread")]
@@ -206,7 +198,17 @@ async fn cluster_scans_of_the_past_are_of_one_moment_on_all_shards() {
     let open = |chain: ClientTransaction, number| chain.write(account(number), "100");
     (0..ACCOUNTS).fold(client.transaction(), open).commit().await.unwrap();
     let pay = futures::future::join_all([0, 2, 4].map(|payer| pay(&client, payer)));
-    let (_, followed) = futures::join!(pay, cuts(&client));
+    let options = WatchOptions { from: WatchFrom::Start, ..WatchOptions::default() };
+    let mut cuts = client.watch_cuts(KeyRange::prefix("k"), options).await.unwrap();
+    let mut followed = vec![cuts.next().await.unwrap()];
+    let follow = async {
+        let changes = |cut: &Cut| cut.sets.iter().map(|set| set.changes.len() as u64).sum::<u64>();
+        while followed.iter().map(changes).sum::<u64>() < ACCOUNTS + 3 * PAYMENTS * 2 {
+            followed.push(cuts.next().await.unwrap());
+        }
+    };
+    futures::join!(pay, follow);
+    drop(cuts);
     assert!(followed.len() > 1);
     let ends = |cut: &Cut| (cut.sets[0].time, cut.sets.last().unwrap().time, cut.time);
     let ends: Vec<_> = followed.iter().map(ends).collect();
