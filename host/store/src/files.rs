@@ -15,10 +15,11 @@ mod write_back;
 
 pub use background_sync::with_background_sync;
 pub use durable::{
-    folder_of, publish, remove, remove_database, remove_folder, sync, sync_folder, sync_if_present,
+    folder_of, publish, remove, remove_database, remove_folder, remove_large_database, sync,
+    sync_folder, sync_if_present,
 };
 pub use names::{names, with_suffix};
-pub use pace::{Hurry, PacedWork, book_rest, hurry_for, is_hurried, note_backlog, pace};
+pub use pace::{Hurry, PacedWork, book_rest, hurry_for, is_hurried, may_rest, note_backlog, pace};
 pub use room::has_room;
-pub use shrink::{DoomedFile, evict};
+pub use shrink::{DoomedFile, shorten, shrink_after};
 pub use write_back::{write_back, write_behind};

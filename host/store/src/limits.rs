@@ -38,12 +38,12 @@ pub const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 #[cfg(not(madsim))]
 pub const FILE_SYNC_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Bytes of a state's files that go to the disk at a time: a write of the log waits for a millisecond or two behind them.
+/// Bytes of a state's files that go to the disk at a time: a write of the log waits for less than a millisecond behind them.
 #[cfg(all(target_os = "linux", not(madsim)))]
-pub const WRITE_BACK_BYTES: usize = 512 << 10;
+pub const WRITE_BACK_BYTES: usize = 256 << 10;
 
-/// Bytes of a deleted file that are freed at a time: a millisecond or two where the disk is told of each freed block.
-pub const SHRINK_BYTES: u64 = 2 << 20;
+/// Bytes of a deleted file that are freed at a time: half a millisecond where the disk is told of each freed block.
+pub const SHRINK_BYTES: u64 = 1 << 20;
 
 /// A turn of work on a large file that nobody waits for: a request that finds the core taken loses no more.
 pub const FILE_TURN: Duration = Duration::from_micros(250);
@@ -109,11 +109,14 @@ pub const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
 /// and 1 GiB has 16,384 notes of 16 bytes.
 pub const LOG_MARK_BYTES: u64 = 64 << 10;
 
-/// Bytes of entries that one transaction deletes, of all shards together and besides as many as it appends: about a
-/// millisecond, for redb reads what it deletes. Appends wait meanwhile.
-pub const LOG_PURGE_BYTES: usize = 1 << 20;
+/// Bytes of entries that one step deletes, of all shards together; a larger entry goes whole. Appends wait meanwhile, and redb
+/// reads what it deletes.
+pub const LOG_PURGE_BYTES: usize = 256 << 10;
 
-/// Bytes that an entry counts for [`LOG_PURGE_BYTES`] in addition to its own: 512 small entries take as long.
+/// Steps without an fsync between two with one: only an fsync lets redb use the freed pages again.
+pub const LOG_PURGE_STEPS_UNSYNCED: u32 = 63;
+
+/// Bytes that an entry counts for [`LOG_PURGE_BYTES`] in addition to its own: 128 small entries take as long.
 pub const LOG_PURGE_ENTRY_BYTES: usize = 2 << 10;
 
 /// Bytes that one transaction deletes for a shard at a start, when no append waits.

@@ -32,7 +32,7 @@ impl ApplyWorker {
         self.shared.close_idle();
         // The content of the old file is given up: an error on closing it means nothing any more.
         drop(self.flusher.replace(state));
-        files::remove_database(&current.path)
+        files::remove_large_database(&current.path)
     }
 
     /// Goes over to `file`, which has all that was flushed; the memtables stay. Readers follow, and the flusher

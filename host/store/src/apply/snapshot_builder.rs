@@ -14,7 +14,7 @@ use openraft::storage::RaftSnapshotBuilder;
 
 use super::worker_handle::WorkerHandle;
 use crate::error::StoreError;
-use crate::files::{DoomedFile, Hurry, PacedWork};
+use crate::files::{Hurry, PacedWork};
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};
@@ -66,11 +66,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             shared.snapshot_due.made(begun);
             Ok(current)
         };
-        let old = shared.snapshots.current().map(|old| DoomedFile::hold(&old.snapshot.path));
-        let current = on_disk(&shared, adopt).await?;
-        // Nobody waits for this: Raft deletes the log meanwhile.
-        drop(old.map(|old| Runtime::spawn_blocking(|| old.shrink())));
-        Ok(current)
+        on_disk(&shared, adopt).await
     }
 }
 

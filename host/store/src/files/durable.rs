@@ -5,13 +5,12 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
-#[cfg(madsim)]
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use snafu::ResultExt;
 
 use super::names::with_suffix;
+use super::shrink::shrink_after;
 use crate::error::{FileSnafu, StoreError};
 
 /// Writes everything in `path` to disk.
@@ -60,24 +59,27 @@ pub fn remove(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Deletes a folder and its content, durably. The folder need not exist.
+/// Deletes a folder and its content, durably; the room of large files comes back in the background. The folder need not exist.
 pub fn remove_folder(path: &Path) -> Result<(), StoreError> {
     if !path.exists() {
         return Ok(());
     }
+    let files = walk(path);
     #[cfg(madsim)]
-    for file in walk(path) {
-        super::sim_files::removed(&file);
-    }
-    fs::remove_dir_all(path).context(FileSnafu { what: "deleting", path })?;
-    sync_folder(path)
+    files.iter().for_each(|file| super::sim_files::removed(file));
+    shrink_after(&files, || {
+        fs::remove_dir_all(path).context(FileSnafu { what: "deleting", path })?;
+        sync_folder(path)
+    })
 }
 
-#[cfg(madsim)]
+/// Returns the files in a folder and below it; follows no link.
 fn walk(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let files = |path: PathBuf| if path.is_dir() { walk(&path) } else { vec![path] };
-    entries.flat_map(files).collect()
+    let files = |entry: fs::DirEntry| match entry.file_type() {
+        Ok(kind) if kind.is_dir() => walk(&entry.path()),
+        _ => vec![entry.path()],
+    };
+    fs::read_dir(folder).into_iter().flatten().flatten().flat_map(files).collect()
 }
 
 /// Deletes a SQLite database and its side files. The write-ahead log goes first: left alone, it would
@@ -86,4 +88,9 @@ pub fn remove_database(path: &Path) -> Result<(), StoreError> {
     remove(&with_suffix(path, "-wal"))?;
     remove(&with_suffix(path, "-shm"))?;
     remove(path)
+}
+
+/// Does as [`remove_database`]; the room comes back in the background.
+pub fn remove_large_database(path: &Path) -> Result<(), StoreError> {
+    shrink_after(&[&with_suffix(path, "-wal"), path], || remove_database(path))
 }

@@ -22,7 +22,7 @@ use crate::limits::{
 };
 use crate::sync::lock;
 
-static SCHEDULE: Mutex<Schedule> = Mutex::new(Schedule::EMPTY);
+static RESTS: Mutex<Rests> = Mutex::new(Rests::EMPTY);
 
 /// Wakes the threads that rest.
 static HURRY_BEGINS: Condvar = Condvar::new();
@@ -35,17 +35,17 @@ thread_local! {
 }
 
 /// The rests and hurries of all threads.
-struct Schedule {
+struct Rests {
     /// The end of the latest rest.
-    rests_end: Option<Instant>,
+    end: Option<Instant>,
     /// The number of [`Hurry`] values.
     hurries: usize,
     /// The end of a hurry that ends by itself.
     hurry_end: Option<Instant>,
 }
 
-impl Schedule {
-    const EMPTY: Schedule = Schedule { rests_end: None, hurries: 0, hurry_end: None };
+impl Rests {
+    const EMPTY: Rests = Rests { end: None, hurries: 0, hurry_end: None };
 
     fn is_hurried(&self, now: Instant) -> bool {
         self.hurries > 0 || self.hurry_end.is_some_and(|end| now < end)
@@ -57,13 +57,13 @@ impl Schedule {
         if cfg!(madsim) || self.is_hurried(now) {
             return None;
         }
-        let from = self.rests_end.map_or(now, |end| end.max(now));
-        self.rests_end = Some(from + (now - begun).min(FILE_TURN_MAX) * FILE_REST_FACTOR);
-        self.rests_end
+        let from = self.end.map_or(now, |end| end.max(now));
+        self.end = Some(from + (now - begun).min(FILE_TURN_MAX) * FILE_REST_FACTOR);
+        self.end
     }
 
-    fn end_rests(&self) {
-        if self.rests_end.is_some_and(|end| Instant::now() < end) {
+    fn wake(&self) {
+        if self.end.is_some_and(|end| Instant::now() < end) {
             HURRY_BEGINS.notify_all();
         }
     }
@@ -95,24 +95,24 @@ pub struct Hurry(());
 
 impl Hurry {
     pub fn begin() -> Hurry {
-        let mut schedule = lock(&SCHEDULE);
-        schedule.hurries += 1;
-        schedule.end_rests();
+        let mut rests = lock(&RESTS);
+        rests.hurries += 1;
+        rests.wake();
         Hurry(())
     }
 }
 
 impl Drop for Hurry {
     fn drop(&mut self) {
-        lock(&SCHEDULE).hurries -= 1;
+        lock(&RESTS).hurries -= 1;
     }
 }
 
 /// Keeps all work on files from resting for this time.
 pub fn hurry_for(time: Duration) {
-    let mut schedule = lock(&SCHEDULE);
-    schedule.hurry_end = schedule.hurry_end.max(Some(Instant::now() + time));
-    schedule.end_rests();
+    let mut rests = lock(&RESTS);
+    rests.hurry_end = rests.hurry_end.max(Some(Instant::now() + time));
+    rests.wake();
 }
 
 /// Notes writes that take memory or disk until some work on a file ends. Many of them in a short time hurry that work.
@@ -124,7 +124,7 @@ pub fn note_backlog(bytes: usize) {
 
 /// Returns true if work on files must not rest now.
 pub fn is_hurried() -> bool {
-    lock(&SCHEDULE).is_hurried(Instant::now())
+    lock(&RESTS).is_hurried(Instant::now())
 }
 
 /// Lets the thread that made it rest in [`pace`], until that thread drops it. It must not be held across an `await`.
@@ -149,7 +149,6 @@ impl Drop for PacedWork {
 }
 
 /// Returns true if this thread does [`PacedWork`] and nobody hurries.
-#[cfg(all(target_os = "linux", not(madsim)))]
 pub fn may_rest() -> bool {
     TURN.get().is_some() && !is_hurried()
 }
@@ -157,17 +156,17 @@ pub fn may_rest() -> bool {
 /// Rests if this thread does [`PacedWork`] and its turn is over. Long work calls this often.
 pub fn pace() {
     let Some(begun) = TURN.get().filter(|begun| begun.elapsed() >= FILE_TURN) else { return };
-    let (mut schedule, now) = (lock(&SCHEDULE), Instant::now());
-    if let Some(end) = schedule.book_rest(begun, now) {
-        let rests = |schedule: &mut Schedule| !schedule.is_hurried(Instant::now());
-        drop(HURRY_BEGINS.wait_timeout_while(schedule, end - now, rests));
+    let (mut rests, now) = (lock(&RESTS), Instant::now());
+    if let Some(end) = rests.book_rest(begun, now) {
+        let goes_on = |rests: &mut Rests| !rests.is_hurried(Instant::now());
+        drop(HURRY_BEGINS.wait_timeout_while(rests, end - now, goes_on));
     }
     TURN.set(Some(Instant::now()));
 }
 
 /// Returns the end of the rest after a turn that began at `begun`, for a thread that has other work meanwhile.
 pub fn book_rest(begun: Instant) -> Option<Instant> {
-    lock(&SCHEDULE).book_rest(begun, Instant::now())
+    lock(&RESTS).book_rest(begun, Instant::now())
 }
 
 #[cfg(test)]
@@ -185,15 +184,15 @@ mod tests {
 
     #[test]
     fn rests_of_threads_follow_each_other_and_are_bounded() {
-        let (begun, mut schedule) = (Instant::now(), Schedule::EMPTY);
+        let (begun, mut rests) = (Instant::now(), Rests::EMPTY);
         let (now, rest) = (begun + FILE_TURN, FILE_TURN * FILE_REST_FACTOR);
-        assert_eq!(schedule.book_rest(begun, now), Some(now + rest));
-        assert_eq!(schedule.book_rest(begun, now), Some(now + 2 * rest));
+        assert_eq!(rests.book_rest(begun, now), Some(now + rest));
+        assert_eq!(rests.book_rest(begun, now), Some(now + 2 * rest));
         // A long turn waited for the disk, most of the time.
         let late = begun + 1_000 * rest;
-        assert_eq!(schedule.book_rest(begun, late), Some(late + FILE_TURN_MAX * FILE_REST_FACTOR));
-        schedule.hurry_end = Some(late + rest);
-        assert_eq!(schedule.book_rest(begun, late), None);
+        assert_eq!(rests.book_rest(begun, late), Some(late + FILE_TURN_MAX * FILE_REST_FACTOR));
+        rests.hurry_end = Some(late + rest);
+        assert_eq!(rests.book_rest(begun, late), None);
     }
 
     #[test]

@@ -2,10 +2,11 @@
 //!
 //! Deleting a file frees all its pages and blocks at once, and a sync of another file waits meanwhile: 10 to 15 ms for 128 MiB
 //! on ext4. So the file is held open while it is deleted, and is shortened then. Promises to leave a file alone that still
-//! has a name, or that anybody has open. A file that only SQLite may shorten leaves the system's cache in pieces instead.
+//! has a name, or that anybody has open.
 //! Other systems than Linux free a file at once.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -23,35 +24,44 @@ impl DoomedFile {
 
     /// Shortens the file if it is deleted by now, with rests, until somebody hurries.
     pub fn shrink(self) {
-        let Some(file) = self.0 else { return };
-        let unused =
-            file.metadata().ok().filter(|found| found.nlink() == 0 && is_only_opener(&file));
-        let (mut bytes, _paced) = (unused.map_or(0, |found| found.len()), PacedWork::begin());
+        let is_unused = |file: &File| {
+            file.metadata().is_ok_and(|found| found.nlink() == 0) && is_only_opener(file)
+        };
         // After an error the close frees the rest.
-        while bytes > SHRINK_BYTES && file.set_len(bytes - SHRINK_BYTES).is_ok() && !is_hurried() {
-            bytes -= SHRINK_BYTES;
-            pace();
-        }
+        let _ = self.0.filter(is_unused).map(|file| shorten(&file));
     }
 }
 
-/// Takes a file out of the system's cache, piece by piece. Cutting the file then takes a third of the time: for a file that
-/// only SQLite may shorten.
-#[cfg(all(target_os = "linux", not(madsim)))]
-pub fn evict(file: &File) {
-    use rustix::fs::{Advice, fadvise};
+/// Calls `delete`, which deletes these files. Then a thread of its own shrinks the large ones.
+pub fn shrink_after<E>(
+    files: &[impl AsRef<Path>],
+    delete: impl FnOnce() -> Result<(), E>,
+) -> Result<(), E> {
+    let is_large = |path: &&Path| path.metadata().is_ok_and(|found| found.len() > SHRINK_BYTES);
+    let doomed: Vec<_> =
+        files.iter().map(AsRef::as_ref).filter(is_large).map(DoomedFile::hold).collect();
+    delete()?;
+    if !cfg!(madsim) && !doomed.is_empty() {
+        let thread = std::thread::Builder::new().name("aspen-shrink".into());
+        // Without the thread the room comes back at once.
+        let _ = thread.spawn(|| doomed.into_iter().for_each(DoomedFile::shrink));
+    }
+    Ok(())
+}
 
-    let bytes = file.metadata().map_or(0, |found| found.len());
-    for at in (0..bytes).step_by(SHRINK_BYTES as usize).take_while(|_| !is_hurried()) {
-        // It is only advice.
-        let _ = fadvise(file, at, std::num::NonZeroU64::new(SHRINK_BYTES), Advice::DontNeed);
+/// Cuts piece after piece off the end of a file, with rests, until one piece is left or somebody hurries.
+pub fn shorten(file: &File) -> io::Result<()> {
+    let (mut bytes, _paced) = (file.metadata()?.len(), PacedWork::begin());
+    while bytes > SHRINK_BYTES {
+        bytes -= SHRINK_BYTES;
+        file.set_len(bytes)?;
+        if is_hurried() {
+            break;
+        }
         pace();
     }
+    Ok(())
 }
-
-/// Does nothing.
-#[cfg(not(all(target_os = "linux", not(madsim))))]
-pub fn evict(_file: &File) {}
 
 /// Returns true if no other descriptor of any process has the file open: only then Linux grants a write lease (fcntl(2)).
 #[cfg(all(target_os = "linux", not(madsim)))]

@@ -188,7 +188,7 @@ pub fn copy_entries(
                 let (key, row) = (key.value(), row.value());
                 new_entries.insert(key, row)?;
                 bytes += row.len();
-                // A search for pieces would read the nearest one, of up to 1 MiB, for each small entry.
+                // A search for pieces would read the nearest one for each small entry.
                 if !has_pieces(row) {
                     continue;
                 }

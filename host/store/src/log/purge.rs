@@ -1,66 +1,108 @@
 //! Deleting old entries in small steps, between the appends.
 //!
 //! Promises that a transaction deletes little, however many shards purge at once, and yet as much as it appends: so the
-//! deletion keeps up with any rate of writes. Between two steps that delete more lies a rest (`files/pace.rs`); a hurry ends
-//! that rest at the next request.
-//! Leaves out the row that says up to where a log is purged: the writer stores that at once.
+//! deletion keeps up with any rate of writes. The steps that delete more are transactions of their own, most of them without an
+//! fsync. Between two lies a rest (`files/pace.rs`), unless somebody waits; a hurry ends that rest at the next request.
+//! Leaves out the row that says up to where a log is purged: the writer stores that at once, and a start deletes what is left.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use aspen_core::ids::ShardId;
+use redb::{Database, Durability};
 
 use super::rows::EntryRows;
 use crate::files::{book_rest, is_hurried};
-use crate::limits::LOG_PURGE_BYTES;
+use crate::limits::{LOG_PURGE_BYTES, LOG_PURGE_STEPS_UNSYNCED};
+use crate::sync::CompletionSender;
 
 /// The deletions that are not finished.
 #[derive(Default)]
 pub struct Purging {
-    /// The last index to delete of each shard.
-    upto: BTreeMap<ShardId, u64>,
+    shards: BTreeMap<ShardId, Deletion>,
     rest_end: Option<Instant>,
+    /// Steps since the last one with an fsync.
+    unsynced_steps: u32,
+}
+
+/// The deletion of one shard's entries.
+#[derive(Default)]
+struct Deletion {
+    /// The last index to delete.
+    upto: u64,
+    waiters: Vec<CompletionSender>,
 }
 
 impl Purging {
     /// Notes that the entries of `shard` up to index `upto` are to be deleted.
     pub fn add(&mut self, shard: ShardId, upto: u64) {
-        let last = self.upto.entry(shard).or_default();
-        *last = upto.max(*last);
+        let deletion = self.shards.entry(shard).or_default();
+        deletion.upto = upto.max(deletion.upto);
     }
 
-    /// Drops the deletion of one shard.
-    pub fn cancel(&mut self, shard: ShardId) {
-        self.upto.remove(&shard);
+    /// Answers `done` when the last entry of one shard's deletion is reached.
+    pub fn add_waiter(&mut self, shard: ShardId, done: CompletionSender) {
+        match self.shards.get_mut(&shard) {
+            Some(deletion) => deletion.waiters.push(done),
+            None => drop(done.send(Ok(()))),
+        }
+    }
+
+    /// Ends the deletion of one shard.
+    pub fn end(&mut self, shard: ShardId) {
+        for done in self.shards.remove(&shard).into_iter().flat_map(|ended| ended.waiters) {
+            // The sender may have given up waiting.
+            drop(done.send(Ok(())));
+        }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.upto.is_empty()
+        self.shards.is_empty()
     }
 
     /// Returns the end of the rest before the next step, if that rest runs.
     pub fn rest_end(&self) -> Option<Instant> {
-        self.rest_end.filter(|end| Instant::now() < *end && !is_hurried())
+        self.rest_end.filter(|end| Instant::now() < *end && !is_hurried() && !self.is_awaited())
     }
 
-    /// Returns true if the next step is worth a transaction now.
-    pub fn is_due(&self) -> bool {
-        !self.is_empty() && self.rest_end().is_none()
+    fn is_awaited(&self) -> bool {
+        self.shards.values().any(|deletion| !deletion.waiters.is_empty())
     }
 
-    /// Begins the rest after a step that began at `begun`.
-    pub fn rest(&mut self, begun: Instant) {
-        self.rest_end = book_rest(begun);
+    /// Deletes some entries in a transaction of its own, and begins a rest. Does nothing during a rest.
+    pub fn step(&mut self, db: &Database) -> Result<(), redb::Error> {
+        if self.is_empty() || self.rest_end().is_some() {
+            return Ok(());
+        }
+        let (begun, mut transaction) = (Instant::now(), db.begin_write()?);
+        self.delete(&mut EntryRows::open(&transaction)?, LOG_PURGE_BYTES)?;
+        if self.is_empty() || self.unsynced_steps >= LOG_PURGE_STEPS_UNSYNCED {
+            self.unsynced_steps = 0;
+        } else {
+            self.unsynced_steps += 1;
+            transaction.set_durability(Durability::None)?;
+        }
+        transaction.commit()?;
+        self.rest_end = if self.is_awaited() { None } else { book_rest(begun) };
+        Ok(())
     }
 
-    /// Deletes some entries.
-    pub fn step(&mut self, entries: &mut EntryRows<'_>) -> Result<(), redb::Error> {
-        let mut budget = entries.inserted + if self.is_due() { LOG_PURGE_BYTES } else { 0 };
+    /// Deletes as much as was inserted into `entries`.
+    pub fn keep_up(&mut self, entries: &mut EntryRows<'_>) -> Result<(), redb::Error> {
+        let inserted = entries.inserted;
+        self.delete(entries, inserted)
+    }
+
+    fn delete(
+        &mut self,
+        entries: &mut EntryRows<'_>,
+        mut budget: usize,
+    ) -> Result<(), redb::Error> {
         while budget > 0
-            && let Some(first) = self.upto.first_entry()
+            && let Some((&shard, deletion)) = self.shards.first_key_value()
         {
-            if entries.purge(*first.key(), *first.get(), &mut budget)? {
-                first.remove();
+            if entries.purge(shard, deletion.upto, &mut budget)? {
+                self.end(shard);
             }
         }
         Ok(())
@@ -69,31 +111,69 @@ impl Purging {
 
 #[cfg(test)]
 mod tests {
-    use redb::backends::InMemoryBackend;
-    use redb::{Database, ReadableTableMetadata};
+    use std::sync::Arc;
+
+    use redb::{ReadableDatabase, ReadableTableMetadata};
+    use tokio::sync::oneshot;
 
     use super::*;
+    use crate::files::Hurry;
+    use crate::limits::LOG_PAGE_CACHE_BYTES;
     use crate::log::ENTRIES;
-    use crate::tests::entry;
+    use crate::tests::disk::Power;
+    use crate::tests::{SHARD, entry};
+
+    /// Appends entries to a shard's log, as the writer does.
+    fn append(db: &Database, purging: &mut Purging, shard: ShardId, count: u64, bytes: usize) {
+        let transaction = db.begin_write().unwrap();
+        let mut entries = EntryRows::open(&transaction).unwrap();
+        (1..=count).for_each(|index| entries.insert(shard, &entry(1, index, bytes)).unwrap());
+        purging.keep_up(&mut entries).unwrap();
+        drop(entries);
+        transaction.commit().unwrap();
+    }
 
     #[test]
     fn storage_step_deletes_little_of_many_shards_and_more_than_it_appends() {
-        let db = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
-        let (transaction, mut purging) = (db.begin_write().unwrap(), Purging::default());
-        let step = |purging: &mut Purging, shard: u16, appends: u64| {
-            let mut entries = EntryRows::open(&transaction).unwrap();
-            for index in 1..=appends {
-                entries.insert(ShardId::new(shard), &entry(1, index, LOG_PURGE_BYTES / 2)).unwrap();
-            }
-            purging.step(&mut entries).unwrap();
-            drop(entries);
-            transaction.open_table(ENTRIES).unwrap().len().unwrap()
+        let db = Database::builder().create_with_backend(Power::on(&Arc::default())).unwrap();
+        let mut purging = Purging::default();
+        let (shards, bytes) = ([0, 1, 2, 3].map(ShardId::new), LOG_PURGE_BYTES / 2);
+        let left = || db.begin_read().unwrap().open_table(ENTRIES).unwrap().len().unwrap();
+        shards.iter().for_each(|shard| append(&db, &mut purging, *shard, 3, bytes));
+        shards.iter().for_each(|shard| purging.add(*shard, 3));
+        let (done, mut ended) = oneshot::channel();
+        purging.add_waiter(shards[3], done);
+        append(&db, &mut purging, ShardId::new(9), 5, bytes);
+        assert_eq!(left(), 12);
+        let step = |_| {
+            purging.step(&db).unwrap();
+            (left(), ended.try_recv().is_ok())
         };
-        (0..4).for_each(|shard| _ = step(&mut purging, shard, 3));
-        (0..4).for_each(|shard| purging.add(ShardId::new(shard), 3));
-        assert_eq!(step(&mut purging, 9, 0), 10);
-        assert_eq!(step(&mut purging, 9, 5), 8);
-        assert_eq!([0; 3].map(|_| step(&mut purging, 9, 0)), [6, 5, 5]);
+        assert_eq!([0; 4].map(step), [(10, false), (8, false), (6, false), (5, true)]);
         assert!(purging.is_empty());
+    }
+
+    #[test]
+    fn storage_steps_read_little_more_than_they_delete_and_rarely_sync() {
+        const LARGE: u64 = 24;
+        let (disk, mut builder) = (Arc::default(), Database::builder());
+        builder.set_cache_size(LOG_PAGE_CACHE_BYTES);
+        let db = builder.create_with_backend(Power::on(&disk)).unwrap();
+        let (mut purging, _hurry) = (Purging::default(), Hurry::begin());
+        append(&db, &mut purging, SHARD, LARGE, 1 << 20);
+        purging.add(SHARD, LARGE);
+        let counts = || {
+            let disk = disk.lock().unwrap();
+            (disk.read_bytes >> 10, disk.syncs)
+        };
+        let (mut before, mut syncs) = (counts(), 0);
+        while !purging.is_empty() {
+            purging.step(&db).unwrap();
+            let read = counts().0 - before.0;
+            assert!(read <= 1_536, "a step read {read} KiB to delete 1,024");
+            syncs += counts().1 - before.1;
+            before = counts();
+        }
+        assert!((1..=2).contains(&syncs), "{syncs} syncs");
     }
 }

@@ -24,6 +24,8 @@ pub enum LogRequest {
     Truncate { shard: ShardId, from: u64, done: CompletionSender },
     /// Deletes everything up to `upto`, in chunks. Nobody waits for the end.
     Purge { tail: ShardTail, upto: LogId },
+    /// Changes nothing. Is answered when the shard's earlier purges have ended; their last step may not be on disk yet.
+    AwaitPurge { shard: ShardId, done: CompletionSender },
     /// Deletes everything but the vote and the last entry that the log reached.
     Forget { tail: ShardTail, done: CompletionSender },
     /// Stores the last committed entries, which only memory has; no request comes after this one.
@@ -47,7 +49,10 @@ impl LogRequest {
                 let mut memory = lock(&tail.memory);
                 *memory = Tail::stored(memory.vote, memory.promise(), None, None, None);
             }
-            Self::Truncate { .. } | Self::Close { .. } | Self::Copied { .. } => {}
+            Self::Truncate { .. }
+            | Self::AwaitPurge { .. }
+            | Self::Close { .. }
+            | Self::Copied { .. } => {}
         }
     }
 
@@ -73,7 +78,9 @@ impl LogRequest {
             Self::Append { done: Some(done), .. } => return done.io_completed(result),
             Self::Append { done: None, .. } | Self::Purge { .. } | Self::Copied { .. } => return,
             Self::Vote { done, .. } | Self::Truncate { done, .. } => done,
-            Self::Forget { done, .. } | Self::Close { done } => done,
+            Self::AwaitPurge { done, .. } | Self::Forget { done, .. } | Self::Close { done } => {
+                done
+            }
         };
         // The sender may have given up waiting.
         let _: Result<(), io::Result<()>> = done.send(result);
@@ -85,9 +92,11 @@ impl LogRequest {
             Self::Append { tail, entries, .. } => Some((tail.shard, entries.first()?.log_id.index)),
             Self::Truncate { shard, from, .. } => Some((*shard, *from)),
             Self::Forget { tail, .. } => Some((tail.shard, 0)),
-            Self::Vote { .. } | Self::Purge { .. } | Self::Close { .. } | Self::Copied { .. } => {
-                None
-            }
+            Self::Vote { .. }
+            | Self::Purge { .. }
+            | Self::AwaitPurge { .. }
+            | Self::Close { .. }
+            | Self::Copied { .. } => None,
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! redb gives a row that is longer than a page a run of pages of its own, 2, 4, 8 or more: a power of two.
 //! A value of 64 KiB and its head would take 128 KiB. So a large entry is cut into pieces that fill their
-//! runs, and the rest stays in the row of the entry, which shares its page:
+//! runs, of 64 KiB at most, and the rest stays in the row of the entry, which shares its page:
 //!
 //! ```text
 //! entries   (s, 7) -> checksum 8 | entry                                 up to a page
@@ -27,6 +27,9 @@ use crate::types::RaftEntry;
 
 /// The page of redb, which nothing here can change.
 const PAGE_BYTES: usize = 4096;
+
+/// The longest run of a piece. redb reads the neighbours of a row that it looks for or deletes, and each as a whole.
+const RUN_BYTES_MAX: usize = 64 << 10;
 
 /// Bytes that redb adds to a piece that is alone in its pages: 8 of the page, 12 of the key.
 const PIECE_OVERHEAD_BYTES: usize = 20;
@@ -120,6 +123,9 @@ fn piece_bytes(rest: usize) -> Option<usize> {
         return None;
     }
     let run = (rest + PIECE_OVERHEAD_BYTES).next_power_of_two().max(PAGE_BYTES);
+    if run > RUN_BYTES_MAX {
+        return Some(RUN_BYTES_MAX - PIECE_OVERHEAD_BYTES);
+    }
     let gap = run - PIECE_OVERHEAD_BYTES - rest;
     match gap <= run / GAP_PART || run == PAGE_BYTES {
         true => Some(rest),
@@ -162,7 +168,7 @@ mod tests {
     #[test]
     fn storage_log_rows_of_any_entry_fill_their_pages() {
         assert_eq!(pages((64 << 10) + 150), (64 << 10, 170));
-        assert_eq!(pages((1 << 20) + 150), (1 << 20, 170));
+        assert_eq!(pages((1 << 20) + 150), (1 << 20, 470));
         for bytes in (ROW_BYTES_MAX..3 << 20).step_by(997) {
             let (pages, rest) = pages(bytes);
             let most = bytes + bytes / 8 + PAGE_BYTES;

@@ -145,7 +145,9 @@ impl ShardLog {
         if let Some(last) = self.last() {
             self.purge(last).await?;
         }
-        let tail = self.tail.clone();
+        // The purge goes in small steps. All at once the other shards would wait for it. The next request tells of a failure.
+        let (tail, shard) = (self.tail.clone(), self.tail.shard);
+        let _ = self.log.request(|done| LogRequest::AwaitPurge { shard, done }).await;
         self.log.request(|done| LogRequest::Forget { tail, done }).await
     }
 }

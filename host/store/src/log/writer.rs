@@ -11,7 +11,7 @@
 //! Promises that requests of one shard take effect in the order in which they were sent, that no
 //! request is answered with success before it is on disk, and that after the first failure everything
 //! is refused: the content of a failing disk is not known. Old entries are deleted in small steps,
-//! between other requests, and nobody waits for the end.
+//! between other requests.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -87,15 +87,23 @@ impl LogWriter {
             crate::runtime::sim_cost::log(requests.iter().map(LogRequest::entries).sum()).await;
             tracing::trace!(target: "aspen::timeline", "log write begins");
             let copied = take_copied(&mut requests);
-            let result = self.write_guarded(&mut requests, !open);
+            let result = self.guarded(|this| this.write_counted(&mut requests, !open));
             if result.is_ok() {
                 requests.iter().for_each(LogRequest::note_written);
                 self.exchange.iter_mut().for_each(|exchange| exchange.note(&requests));
             }
             // The last append's answer covers those before it, and openraft takes answers in any
             // order: it then wakes up once and commits everything at once, instead of a part.
-            requests.drain(..).rev().for_each(|request| request.answer(&result));
-            if result.is_ok() && open {
+            for request in requests.drain(..).rev() {
+                match request {
+                    LogRequest::AwaitPurge { shard, done } if result.is_ok() => {
+                        self.purging.add_waiter(shard, done);
+                    }
+                    request => request.answer(&result),
+                }
+            }
+            self.has_deleted |= !self.purging.is_empty();
+            if result.is_ok() && open && self.guarded(|this| this.purging.step(&this.db)).is_ok() {
                 self.exchange_file(copied);
             } else if let (Some(copied), Some(exchange)) = (copied, &mut self.exchange) {
                 drop(copied);
@@ -153,23 +161,17 @@ impl LogWriter {
         purges.into_iter().for_each(|(shard, upto)| self.purging.add(shard, upto));
     }
 
-    /// Does as [`Self::write_durably`], and remembers a failure for good. redb may panic on damaged pages: that
+    /// Does `work` unless something failed before, and remembers a failure for good. redb may panic on damaged pages: that
     /// is a failure like any other.
-    fn write_guarded(
+    fn guarded(
         &mut self,
-        requests: &mut Vec<LogRequest>,
-        is_last: bool,
+        work: impl FnOnce(&mut Self) -> Result<(), redb::Error>,
     ) -> Result<(), String> {
         if let Some(failure) = self.failure.get() {
             self.purging = Purging::default();
             return Err(failure.clone());
         }
-        let begun = Instant::now();
-        let committed = catch_unwind(AssertUnwindSafe(|| self.write_durably(requests, is_last)));
-        let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-        lock(&self.commits).count(micros);
-        tracing::trace!(target: "aspen::timeline", "on disk");
-        let error = match committed {
+        let error = match catch_unwind(AssertUnwindSafe(|| work(self))) {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(source)) => {
                 let (what, path) = ("writing", self.path.clone());
@@ -188,6 +190,23 @@ impl LogWriter {
         self.failure.get_or_init(|| error).clone()
     }
 
+    /// Does as [`Self::write_durably`] if there is anything to write, and counts the time.
+    fn write_counted(
+        &mut self,
+        requests: &mut Vec<LogRequest>,
+        is_last: bool,
+    ) -> Result<(), redb::Error> {
+        if requests.is_empty() && !is_last {
+            return Ok(());
+        }
+        let begun = Instant::now();
+        let written = self.write_durably(requests, is_last);
+        let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+        lock(&self.commits).count(micros);
+        tracing::trace!(target: "aspen::timeline", "on disk");
+        written
+    }
+
     /// Writes the requests to the journal or to redb. Afterwards `requests` are those that redb has taken.
     fn write_durably(
         &mut self,
@@ -195,11 +214,9 @@ impl LogWriter {
         is_last: bool,
     ) -> Result<(), redb::Error> {
         self.since_committed += 1;
-        let (begun, is_purge_due) = (Instant::now(), self.purging.is_due());
-        let needs_redb = is_last || is_purge_due;
         if self.system_has_committed() {
             self.since_committed = LOG_COMMITTED_INTERVAL;
-        } else if !needs_redb && self.write_to_journal(requests)? {
+        } else if !is_last && self.write_to_journal(requests)? {
             requests.iter_mut().rev().for_each(LogRequest::answer_journaled);
             self.journaled.append(requests);
             return Ok(());
@@ -214,9 +231,6 @@ impl LogWriter {
         self.commit(requests, row, is_last)?;
         if has_journaled {
             self.journal.restart();
-        }
-        if is_purge_due {
-            self.purging.rest(begun);
         }
         Ok(())
     }
@@ -258,7 +272,7 @@ impl LogWriter {
                 self.write(request, &mut entries, &mut rows)?;
             }
             self.has_deleted |= !self.purging.is_empty();
-            self.purging.step(&mut entries)?;
+            self.purging.keep_up(&mut entries)?;
         }
         if is_last || self.since_committed >= LOG_COMMITTED_INTERVAL {
             self.since_committed = 0;
@@ -301,7 +315,9 @@ impl LogWriter {
                 self.purging.add(tail.shard, upto.index);
             }
             LogRequest::Forget { tail, .. } => self.forget(tail, entries, rows)?,
-            LogRequest::Close { .. } | LogRequest::Copied { .. } => {}
+            LogRequest::AwaitPurge { .. }
+            | LogRequest::Close { .. }
+            | LogRequest::Copied { .. } => {}
         }
         Ok(())
     }
@@ -313,7 +329,7 @@ impl LogWriter {
         entries: &mut EntryRows<'_>,
         rows: &mut BoundRows,
     ) -> Result<(), redb::Error> {
-        self.purging.cancel(tail.shard);
+        self.purging.end(tail.shard);
         entries.remove(tail.shard, 0, u64::MAX)?;
         rows.delete(tail.shard, PURGED);
         rows.delete(tail.shard, COMMITTED);

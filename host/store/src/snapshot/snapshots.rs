@@ -130,7 +130,8 @@ impl Snapshots {
         manifest::write(&self.dir, &fresh)?;
         let replaced = inner.current.replace(fresh.clone());
         if let Some(replaced) = replaced {
-            files::remove(&replaced.snapshot.path)?;
+            let path = &replaced.snapshot.path;
+            files::shrink_after(&[path], || files::remove(path))?;
         }
         Ok(fresh)
     }

@@ -28,8 +28,7 @@ use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
 use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
 use crate::files::{
-    DoomedFile, evict, is_hurried, remove_database, sync_folder, sync_if_present, with_suffix,
-    write_back,
+    is_hurried, remove_large_database, sync_folder, sync_if_present, with_suffix, write_back,
 };
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
@@ -222,9 +221,7 @@ impl SqliteState {
             let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
             return Err(error).context(FileSnafu { what: "syncing", path });
         }
-        copied.context(StateStorageSnafu { what, path })?;
-        File::open(with_suffix(path, "-wal")).iter().for_each(evict);
-        Ok(())
+        copied.context(StateStorageSnafu { what, path })
     }
 
     /// Copies the whole write-ahead log into the database, durably, and empties it, unless readers
@@ -279,10 +276,7 @@ impl SqliteState {
         let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
         let path = self.path.clone();
         drop(self);
-        let doomed = [with_suffix(&path, "-wal"), path.clone()].map(|path| DoomedFile::hold(&path));
-        remove_database(&path)?;
-        doomed.into_iter().for_each(DoomedFile::shrink);
-        Ok(())
+        remove_large_database(&path)
     }
 
     /// Returns the length of the write-ahead log.
