@@ -35,11 +35,8 @@ const BYTES_AT_REST: u64 = 400 << 20;
 /// The longest wait for that.
 const RETURN_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Small writes a second, before the large ones, while room comes back, and after.
-const RATE: u64 = 1_000;
-
-/// Measures the room, and what small writes feel of its return.
-pub fn measure(time: Duration) -> Result<(), Failure> {
+/// Measures the room, and what `rate` small writes a second feel of its return.
+pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
         "\n{WRITES} writes of 1 MiB over {KEYS} keys, three nodes with {SHARDS} shards, the disk of one node"
     );
@@ -48,24 +45,26 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     std::thread::sleep(WARM_UP);
-    let small = PacedWrites::start(&runtime, &client, RATE);
+    let small = PacedWrites::start(&runtime, &client, rate);
     std::thread::sleep(time);
     small.finish(&runtime)?.print_with_calm("small writes before");
     let node = folder.path().join("node-1");
     let (stop, looks) = (Arc::new(AtomicBool::new(false)), stop_and_looks(&node));
     let stops = stop.clone();
     let looks = std::thread::spawn(move || looks(&stops));
+    let begun = Instant::now();
     runtime.block_on(write(&client))?;
+    println!("large writes: {:.0} a second", WRITES as f64 / begun.elapsed().as_secs_f64());
     stop.store(true, Ordering::Relaxed);
     let mut sizes = looks.join().map_err(|_| "the looks at the disk failed")?;
     sizes.sort_unstable();
-    let small = PacedWrites::start(&runtime, &client, RATE);
+    let small = PacedWrites::start(&runtime, &client, rate);
     std::thread::sleep(TAIL);
     small.finish(&runtime)?.print_with_calm("small writes right after the large");
     let after_tail = bytes(&node);
     // Most of the states is their change log: without it every kind of file has room to give back.
     cluster.run(&["retention", "--time", "0"])?;
-    let small = PacedWrites::start(&runtime, &client, RATE);
+    let small = PacedWrites::start(&runtime, &client, rate);
     let begun = Instant::now();
     while bytes(&node) > BYTES_AT_REST && begun.elapsed() < RETURN_TIME_MAX {
         std::thread::sleep(10 * LOOK_EVERY);
@@ -84,7 +83,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     );
     // The other nodes end their work.
     std::thread::sleep(WARM_UP);
-    let small = PacedWrites::start(&runtime, &client, RATE);
+    let small = PacedWrites::start(&runtime, &client, rate);
     std::thread::sleep(time);
     small.finish(&runtime)?.print_with_calm("small writes after");
     runtime.block_on(client.close());

@@ -19,6 +19,7 @@ mod cpu;
 mod degraded;
 mod dev;
 mod disk;
+mod disk_pauses;
 mod expiry;
 mod failover;
 mod failure;
@@ -62,9 +63,10 @@ struct Options {
     /// Numbers of shards of the idle cluster [default: 1,8,256]
     #[arg(long, value_delimiter = ',')]
     shards: Option<Vec<u16>>,
-    /// Writes per second while a shard moves. A rate above the machine's measures only the machine.
-    #[arg(long, default_value_t = 5_000)]
-    rate: u64,
+    /// Writes per second while a shard moves [default: 5000] and while room comes back [default: 1000]. A rate above the
+    /// machine's measures only the machine.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    rate: Option<u64>,
     /// Compare with the `aspen-bench` of another build: both run in turns, three times each.
     #[arg(long, value_name = "PROGRAM")]
     base: Option<PathBuf>,
@@ -213,9 +215,9 @@ fn run(options: &Options) -> Result<(), Failure> {
         functions::measure(&bank, time)?;
     }
     if wanted(Part::Moving) {
-        moving::measure(time, options.rate)?;
+        moving::measure(time, options.rate.unwrap_or(5_000))?;
     }
-    measure_large(&wanted, time)?;
+    measure_large(&wanted, time, options.rate)?;
     if wanted(Part::Idle) { idle(options) } else { Ok(()) }
 }
 
@@ -231,9 +233,13 @@ fn measure_latencies(wanted: &dyn Fn(Part) -> bool, time: Duration) -> Result<()
 }
 
 /// Measures what takes many keys or bytes.
-fn measure_large(wanted: &dyn Fn(Part) -> bool, time: Duration) -> Result<(), Failure> {
+fn measure_large(
+    wanted: &dyn Fn(Part) -> bool,
+    time: Duration,
+    rate: Option<u64>,
+) -> Result<(), Failure> {
     if wanted(Part::Disk) {
-        disk::measure(time)?;
+        disk::measure(time, rate.unwrap_or(1_000))?;
     }
     if wanted(Part::Churn) {
         churn::measure()?;

@@ -3,6 +3,7 @@
 //! Each write has a time at which it is due, and its latency counts from then on, so a pause is felt by all that
 //! were due in it (no "coordinated omission"). A failed request counts, whatever the client did about it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_real as tokio;
 
 use crate::failure::Failure;
-use crate::{cpu, load};
+use crate::{cpu, disk_pauses, load};
 
 /// The keys that are written again and again, with values of 100 bytes.
 const HOT_KEYS: u64 = 100_000;
@@ -59,6 +60,8 @@ pub struct WriteDelays {
     seconds: f64,
     /// For each second the part of the cores' time that other machines took: a tenth doubles the p99.
     stolen: Vec<f64>,
+    /// The seconds in which the disk paused with little to do.
+    paused: BTreeSet<u64>,
 }
 
 impl WriteDelays {
@@ -71,16 +74,23 @@ impl WriteDelays {
         longest
     }
 
-    /// Prints a line of all writes, and one of those in the seconds in which other machines left the cores alone.
+    /// Prints a line of all writes, and one of those in the seconds in which the host left the cores and the disk alone.
     pub fn print_with_calm(self, what: &str) {
-        let is_calm = |stolen: &f64| *stolen <= CALM_STOLEN_MAX;
+        let calm = |second: u64| {
+            let stolen = self.stolen.get(second as usize).copied();
+            stolen.filter(|stolen| *stolen <= CALM_STOLEN_MAX && !self.paused.contains(&second))
+        };
         let mut latencies = self.latencies.clone();
-        latencies.retain(|(_, second)| self.stolen.get(*second as usize).is_some_and(is_calm));
-        let stolen: Vec<f64> = self.stolen.iter().copied().filter(is_calm).collect();
+        latencies.retain(|(_, second)| calm(*second).is_some());
+        let stolen: Vec<f64> = (0..self.stolen.len() as u64).filter_map(calm).collect();
+        let paused = self.paused.clone();
         self.print(what);
+        if !paused.is_empty() {
+            println!("  the disk paused with little to do in the seconds {paused:?}");
+        }
         let seconds = stolen.len() as f64;
         if !latencies.is_empty() {
-            let calm = WriteDelays { latencies, failed: 0, seconds, stolen };
+            let calm = WriteDelays { latencies, failed: 0, seconds, stolen, paused };
             calm.print(&format!("  in {seconds} calm seconds"));
         }
     }
@@ -109,6 +119,8 @@ impl WriteDelays {
 async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<WriteDelays, Failure> {
     let (begun, next) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let (mut tasks, stolen) = (JoinSet::new(), tokio::spawn(stolen_by_second(begun, stop.clone())));
+    let stops = stop.clone();
+    let paused = tokio::task::spawn_blocking(move || disk_pauses::seconds(begun, &stops));
     for _ in 0..CLIENTS {
         let (client, next, stop) = (client.clone(), next.clone(), stop.clone());
         tasks.spawn(async move {
@@ -132,7 +144,7 @@ async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<Writ
         failed += failed_of_one;
     }
     let seconds = begun.elapsed().as_secs_f64();
-    Ok(WriteDelays { latencies, failed, seconds, stolen: stolen.await? })
+    Ok(WriteDelays { latencies, failed, seconds, stolen: stolen.await?, paused: paused.await? })
 }
 
 async fn stolen_by_second(begun: Instant, stop: Arc<AtomicBool>) -> Vec<f64> {
