@@ -12,7 +12,12 @@ ALL_PROGRAMS = --workspace --bins --tests
 DEMO_PROGRAMS = $(if $(filter dev,$(PROFILE)),$(ALL_PROGRAMS),--workspace --bin aspen --bin aspen-demo)
 
 # cargo-nextest runs tests of several programs at a time; without it cargo runs one program after another.
-TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),nextest run --workspace,test --workspace --tests)
+TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(NEXTEST),$(CARGO) test --workspace --tests $(FLAGS))
+
+# Tests of clusters mostly wait, so the simulator is built meanwhile, at the lowest priority. With the list of its programs
+# nextest does not wait for that build. The pipe carries nothing: unlike `&` it lets Ctrl-C end both sides.
+NEXTEST = $(CARGO) nextest list --workspace $(FLAGS) --list-type binaries-only --message-format json > target/tests.json \
+  && nice -n 19 $(CARGO) sim-test --no-run > /dev/null 2>&1 | $(CARGO) nextest run --binaries-metadata target/tests.json
 
 # `CHECK=1` lints and documents our crates as they are compiled: in a clean clone sooner than `make check`.
 FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'")
@@ -30,9 +35,8 @@ demo: guest-toolchain
 
 ## test: every test; of the simulator's seeds and defects a twelfth, with every commit another (`test-all`: all)
 test: test-programs
-	@$(call timed,tests: run,$(CARGO) $(TESTS) $(FLAGS))
 	@$(call timed,examples in comments,$(CARGO) test --workspace --doc $(FLAGS))
-	@$(call timed,simulator: build,$(CARGO) sim-test --no-run)
+	@$(call timed,tests: run (while the simulator is built),$(TESTS))
 	@$(call timed,simulator: run,$(CARGO) sim-test -- --show-output --test-threads 2)
 
 # The programs of the tests, and the tools that they run.

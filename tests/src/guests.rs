@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Mutex;
 
 use aspen::build::{BuildOptions, build};
@@ -49,6 +50,28 @@ fn build_once(name: &str) -> Vec<u8> {
             .and_then(|()| fs::rename(own, kept));
     }
     component
+}
+
+/// Gives a new target folder the macros that were compiled for the examples, which saves half a minute. No crate for
+/// WebAssembly is copied.
+pub fn copy_macros(target: &Path) {
+    let (macros, half) = (target.join("release"), target.join("release.new"));
+    if macros.exists() {
+        return;
+    }
+    component("echo");
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/guests");
+    // The lock of `aspen build`.
+    let lock = fs::File::create(examples.join("aspen-lock")).unwrap();
+    lock.lock().unwrap();
+    if !macros.exists() {
+        fs::create_dir_all(&half).unwrap();
+        // With their times, by which cargo knows that they are fresh.
+        let copied =
+            Command::new("cp").arg("-pR").arg(examples.join("release/.")).arg(&half).status();
+        assert!(copied.unwrap().success());
+        fs::rename(half, macros).unwrap();
+    }
 }
 
 /// The same component, larger by a custom section of `size` zeros and eight bytes at its end.

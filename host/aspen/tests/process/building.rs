@@ -4,12 +4,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::server::{ASPEN, GUESTS, Server, is_here, path, run, told};
+use aspen_tests::guests::copy_macros;
+
+use crate::server::{ASPEN, Server, guests, is_here, path, run, told};
 
 /// Runs `aspen` in a folder: exit code, output, errors.
 fn aspen_in(dir: &Path, args: &[&str]) -> (i32, String, String) {
     let mut aspen = Command::new(ASPEN);
-    told(aspen.args(args).current_dir(dir).env("ASPEN_TARGET_DIR", GUESTS).output().unwrap())
+    told(aspen.args(args).current_dir(dir).env("ASPEN_TARGET_DIR", guests()).output().unwrap())
 }
 
 /// Functions with the names of those that compiled code calls for `%`, for rounding and for copies, and one
@@ -110,7 +112,6 @@ fn build_numbers(folder: &Path) -> PathBuf {
     for (feature, refusal) in [
         (r#", "rng-getrandom""#, "uuid has no source of chance in a function: add the feature"),
         (r#", features = ["custom"]"#, "getrandom 0.2 has no source of chance in a function"),
-        (", default-features = false", "wasm-bindgen calls JavaScript, which a function cannot"),
     ] {
         let (code, _, errors) = build_without(feature);
         assert!(code == 1 && errors.contains(refusal), "{feature}: {errors}");
@@ -151,6 +152,25 @@ fn process_function_may_have_any_name_and_draws_from_the_entry() {
     assert!(first.len() == 36 && first != second, "{first} {second}");
     assert!(call("day", &[]).starts_with("20"));
     server.interrupt();
+}
+
+/// The crate goes without the SDK: wasm-bindgen turns on features for which all of the SDK's macros are compiled again.
+#[test]
+fn process_build_names_the_crate_that_calls_javascript() {
+    let folder = tempfile::tempdir().unwrap();
+    let manifest = r#"[package]
+name = "clock"
+edition = "2024"
+[dependencies]
+chrono = "=0.4.46"
+[workspace]"#;
+    let code = "#[unsafe(no_mangle)] fn now() -> i64 { chrono::Utc::now().timestamp() }";
+    std::fs::create_dir(folder.path().join("src")).unwrap();
+    std::fs::write(folder.path().join("Cargo.toml"), manifest).unwrap();
+    std::fs::write(folder.path().join("src/lib.rs"), code).unwrap();
+    let (code, _, errors) = aspen_in(folder.path(), &["build"]);
+    let refusal = "wasm-bindgen calls JavaScript, which a function cannot";
+    assert!(code == 1 && errors.contains(refusal) && errors.contains("chrono > "), "{errors}");
 }
 
 #[test]
@@ -203,7 +223,8 @@ fn process_build_gives_the_same_component_in_every_folder() {
         let typed = "store::get_as::<u64>(&name).unwrap_or(0)";
         std::fs::write(&file, code.replace("store::get_u64(&name).unwrap_or(0)", typed)).unwrap();
         let own = dir.join("target");
-        let target = if name == "one" { GUESTS } else { path(&own) };
+        let target = if name == "one" { guests() } else { path(&own) };
+        copy_macros(Path::new(target));
         let (code, _, errors) = aspen_in(&dir, &["build", "counter", "--target-dir", target]);
         assert_eq!(code, 0, "{errors}");
         std::fs::read(dir.join("counter/counter.wasm")).unwrap()

@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::{ASPEN, GUESTS};
+use crate::server::{ASPEN, guests};
 
 /// The beginning of every script: what was started ends with the script.
 pub const PRELUDE: &str = r#"set -e
@@ -89,7 +89,7 @@ fn run(page: &str, before: &str) {
     let programs = Path::new(ASPEN).parent().unwrap().display();
     bash.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()));
     // The functions of all pages need the same crates.
-    bash.env("ASPEN_TARGET_DIR", GUESTS).env("CARGO_TARGET_DIR", GUESTS);
+    bash.env("ASPEN_TARGET_DIR", guests()).env("CARGO_TARGET_DIR", guests());
     let output = bash.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{page}: {}\n{script}", String::from_utf8_lossy(&printed));

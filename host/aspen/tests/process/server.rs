@@ -8,8 +8,12 @@ use std::time::Duration;
 
 pub const ASPEN: &str = env!("CARGO_BIN_EXE_aspen");
 
-/// The folder in which the new crates of all tests share what they need.
-pub const GUESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/new-guests");
+/// Returns the target folder in which the new crates of all tests share what they need.
+pub fn guests() -> &'static str {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/new-guests");
+    aspen_tests::guests::copy_macros(Path::new(folder));
+    folder
+}
 
 /// The time that a server may take for its own work: far above the need of a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::documents::{PRELUDE, checked};
 use crate::metrics::has;
-use crate::server::{ASPEN, GUESTS, path, told};
+use crate::server::{ASPEN, guests, path, told};
 
 const UNIT: &str = include_str!("../../../../docs/systemd/aspen.service");
 
@@ -19,7 +19,8 @@ mount --bind /dev "$1/root/dev"
 cp "$2" "$1/root/aspen.deb"
 cp -r "$3" "$1/root/session"
 exec chroot "$1/root" sh -euc '
-  dpkg --install /aspen.deb > /dev/null
+  # The triggers of other packages read every manual page of this machine.
+  dpkg --no-triggers --install /aspen.deb > /dev/null
   as_aspen="setpriv --reuid aspen --regid aspen --clear-groups"
   $as_aspen aspen node --data /var/lib/aspen/node --init > /tmp/ready &
   until grep -q ready /tmp/ready; do sleep 0.1; done
@@ -31,7 +32,7 @@ exec chroot "$1/root" sh -euc '
   aspen get greeting && echo
   stat --format "%U %a" /var/lib/aspen/node
   zcat /usr/share/man/man1/aspen-node.1.gz | grep -c "^.SH"
-  dpkg --remove aspen > /dev/null
+  dpkg --no-triggers --remove aspen > /dev/null
   test ! -e /usr/bin/aspen
 '
 "#;
@@ -44,7 +45,7 @@ fn session(folder: &Path) -> PathBuf {
         let mut aspen = Command::new(ASPEN);
         let done = aspen
             .args([verb, "counter"])
-            .env("ASPEN_TARGET_DIR", GUESTS)
+            .env("ASPEN_TARGET_DIR", guests())
             .current_dir(&session)
             .output()
             .unwrap();

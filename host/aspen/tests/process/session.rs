@@ -7,7 +7,7 @@ use aspen_client::{Client, KeyRange};
 use aspen_tests::small_disk::SmallDisk;
 use futures::future::{AbortHandle, Abortable};
 
-use crate::server::{ASPEN, GUESTS, Server, aspen, path};
+use crate::server::{ASPEN, Server, aspen, guests, path};
 
 /// Returns exit code and output: the error output if there is any.
 fn run(dir: &Path, args: &[&str]) -> (i32, String) {
@@ -152,11 +152,14 @@ fn process_new_function_tests_builds_and_runs() {
     assert_eq!(new("counter").status.code(), Some(1), "it exists already");
     assert_eq!(new("Bad Name").status.code(), Some(2));
     let source = folder.path().join("counter");
-    let tested =
-        clean_cargo().args(["test", "--target-dir", GUESTS]).current_dir(&source).output().unwrap();
+    let tested = clean_cargo()
+        .args(["test", "--target-dir", guests()])
+        .current_dir(&source)
+        .output()
+        .unwrap();
     assert!(tested.status.success(), "{}", String::from_utf8_lossy(&tested.stderr));
     let mut build = Command::new(ASPEN);
-    build.args(["build", "counter"]).env("ASPEN_TARGET_DIR", GUESTS).current_dir(folder.path());
+    build.args(["build", "counter"]).env("ASPEN_TARGET_DIR", guests()).current_dir(folder.path());
     let built = build.output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
 
