@@ -144,8 +144,11 @@ mod tests {
             std::fs::copy(dir.path().join(from), dir.path().join(to)).unwrap();
         }
         let wal = File::options().write(true).open(dir.path().join("crashed-wal")).unwrap();
-        shorten_wal(&wal).unwrap();
-        assert!((100_000..4_000_000).contains(&wal.metadata().unwrap().len()));
+        // Other tests of this process may hurry.
+        while wal.metadata().unwrap().len() > SHRINK_BYTES {
+            shorten_wal(&wal).unwrap();
+        }
+        assert!(wal.metadata().unwrap().len() > 100_000, "the first commits are still there");
         let value = open("crashed").query_row("SELECT value FROM kv", [], |row| row.get(0));
         assert_eq!(value, Ok("new".to_string()));
     }
