@@ -1,9 +1,9 @@
 //! Giving the room of a large file back, piece by piece.
 //!
 //! Deleting a file frees all its pages and blocks at once, and a sync of another file waits meanwhile: 10 to 15 ms for 128 MiB
-//! on ext4. So the file is held open while it is deleted, and is shortened then. Promises to leave a file alone that still
-//! has a name, or that anybody has open.
-//! Other systems than Linux free a file at once.
+//! on ext4. So the file is held open while it is deleted, and is shortened then. Promises that a [`DoomedFile`] stays whole
+//! while it has a name, or anybody has it open; [`shorten`] itself checks nothing.
+//! Other systems than Linux free a deleted file at once.
 
 use std::fs::File;
 use std::io;
