@@ -25,4 +25,4 @@ pub const PROFILE_VERSION: u32 = 1;
 pub(crate) const PROFILE: ProfileId = ProfileId::new(PROFILE_VERSION);
 
 /// The version of wasmtime, as pinned in the workspace: part of the key of compiled code.
-pub const WASMTIME_VERSION: &str = "48.0.8";
+pub const WASMTIME_VERSION: &str = "48.0.12";

@@ -255,31 +255,31 @@ fn no_power() -> io::Error {
 }
 
 impl redb::StorageBackend for Attachment {
-    fn len(&self) -> io::Result<u64> {
-        self.read(|image| image.files[self.file].view.len() as u64)
+    fn len(&self) -> Result<u64, redb::BackendError> {
+        Ok(self.read(|image| image.files[self.file].view.len() as u64)?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let offset = offset as usize;
         let range = offset..offset + out.len();
         let copy = |bytes: &[u8]| out.copy_from_slice(bytes);
         let found =
             Attachment::read(self, |image| image.files[self.file].view.get(range).map(copy))?;
-        found.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof).into())
     }
 
-    fn set_len(&self, bytes: u64) -> io::Result<()> {
+    fn set_len(&self, bytes: u64) -> Result<(), redb::BackendError> {
         if bytes > self.disk.capacity as u64 {
-            return Err(Trouble::Full.into());
+            return Err(io::Error::from(Trouble::Full).into());
         }
-        self.mutate(|file| file.change(Change::Length(bytes as usize)))
+        Ok(self.mutate(|file| file.change(Change::Length(bytes as usize)))?)
     }
 
-    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.mutate(|file| file.change(Change::Bytes(offset as usize, bytes.to_vec())))
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.mutate(|file| file.change(Change::Bytes(offset as usize, bytes.to_vec())))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.mutate(File::sync)
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
+        Ok(self.mutate(File::sync)?)
     }
 }

@@ -83,7 +83,7 @@ impl LogFolder for LogFile {
             .mode(0o600)
             .open(&path)?;
         files::sync_folder(&path).map_err(as_io)?;
-        Ok(Box::new(FileBackend::new(file)?))
+        Ok(Box::new(FileBackend::new(file)))
     }
 
     fn remove_journal(&self) -> Result<(), StoreError> {

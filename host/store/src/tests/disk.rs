@@ -84,38 +84,38 @@ fn write(image: &mut Vec<u8>, at: usize, bytes: &[u8]) {
 }
 
 impl redb::StorageBackend for Power {
-    fn len(&self) -> io::Result<u64> {
-        self.with(0, |disk| disk.view.len() as u64)
+    fn len(&self) -> Result<u64, redb::BackendError> {
+        Ok(self.with(0, |disk| disk.view.len() as u64)?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let at = offset as usize;
-        self.with(0, |disk| {
+        Ok(self.with(0, |disk| {
             disk.read_bytes += out.len();
             out.copy_from_slice(&disk.view[at..at + out.len()]);
-        })
+        })?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.with(1, |disk| {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
+        Ok(self.with(1, |disk| {
             disk.view.resize(len as usize, 0);
             disk.unsynced.push(Change::Length(len as usize));
-        })
+        })?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.with(1, |disk| {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.with(1, |disk| {
             write(&mut disk.view, offset as usize, data);
             disk.unsynced.push(Change::Bytes(offset as usize, data.to_vec()));
-        })
+        })?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.with(1, |disk| {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
+        Ok(self.with(1, |disk| {
             disk.unsynced.clear();
             disk.syncs += 1;
             disk.durable = disk.view.clone();
-        })
+        })?)
     }
 }
 
