@@ -10,7 +10,7 @@ use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, RaftLogReader};
 use openraft::{OptionalSend, alias};
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 
 use super::rows;
 use super::shard_log::ShardLog;
