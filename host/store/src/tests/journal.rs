@@ -8,7 +8,7 @@ use openraft::impls::Vote;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 
 use super::disk::Disks;
 use super::{ME, SHARD, append, entry, log_id, open_log, run};
