@@ -32,11 +32,14 @@
 //! place go to the caller and to `aspen logs`.
 //!
 //! Rooms, bottom to top; each uses only those above it in this list:
+//! - `cbor`: the record format
 //! - `value`, `record`, `keys`, `prefix`: the data: typed values, records, composite keys
-//! - `testing`: a shard in memory, for native tests
+//! - `testing`: a shard in memory, for tests
 //! - `imports`: the host functions: the node's, or those of `testing`
 //! - `range`, `store`, `context`, `random`: the functions that a function calls
 //! - `alloc`, `panic`: the allocator and the panic hook in WebAssembly
+
+mod cbor;
 
 mod value;
 
@@ -75,8 +78,19 @@ pub use wit_bindgen;
 ///
 /// Takes the options of `wit_bindgen::generate!`; `world` and `path` are usually enough. The world
 /// needs only its own exports: the imports of `aspen:function` come with this crate.
+///
+/// With `derive_serde` after the options, the world's types implement `Serialize`, `Deserialize` and `PartialEq`:
+/// tests can pass them to `Harness::invoke`, and [`store::put_as`] can store them. The crate must depend on `serde`.
+/// Flags are stored as their bits, so add new flags at the end.
 #[macro_export]
 macro_rules! function {
+    ({ $($option:ident : $value:expr),* $(,)? }, derive_serde) => {
+        $crate::function!({
+            $($option: $value,)*
+            additional_derives: [serde::Serialize, serde::Deserialize, PartialEq],
+            bitflags_path: "aspen_guest",
+        });
+    };
     ({ $($option:ident : $value:expr),* $(,)? }) => {
         #[allow(missing_docs, reason = "made from WIT, which has the documentation")]
         #[allow(clippy::too_many_arguments, reason = "a record arrives field by field")]
@@ -92,6 +106,30 @@ macro_rules! function {
             });
         }
         pub use world::*;
+    };
+}
+
+/// Defines a WIT `flags` type with serde support: `wit-bindgen` adds no derives to flags.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! bitflags {
+    ($(#[$($attribute:tt)*])* pub struct $name:ident : $bits:ty { $($flags:tt)* }) => {
+        $crate::wit_bindgen::rt::bitflags::bitflags! {
+            $(#[$($attribute)*])* pub struct $name: $bits { $($flags)* }
+        }
+
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> ::core::result::Result<S::Ok, S::Error> {
+                serde::Serialize::serialize(&self.bits(), to)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> ::core::result::Result<Self, D::Error> {
+                let flags = Self::from_bits(serde::Deserialize::deserialize(from)?);
+                flags.ok_or_else(|| serde::de::Error::custom("unknown flag"))
+            }
+        }
     };
 }
 

@@ -1,7 +1,7 @@
 //! Chance that every replica draws alike, from the seed of the log entry.
 //!
-//! Promises other bytes at each draw of a call, and others in each call: the revision and the time of the
-//! entry count besides the seed. `rand`, `uuid` and everything else that takes its chance from the crate
+//! Promises other bytes at each draw of a call, and others in each call: each entry has its own seed, and its
+//! time counts too. `rand`, `uuid` and everything else that takes its chance from the crate
 //! `getrandom` works in a function: `aspen build` sees that the function links that crate, and [`fill`]
 //! answers. In a native test that crate asks the operating system instead.
 //! Leaves out secrets: who can read the log can compute these bytes.
@@ -10,10 +10,9 @@ use crate::{context, imports};
 
 /// Fills `bytes` with chance.
 pub fn fill(bytes: &mut [u8]) {
-    let (seed, revision, time) = (context::seed(), context::revision(), context::time_ms());
+    let (seed, time) = (context::seed(), context::time_ms());
     for part in bytes.chunks_mut(size_of::<u64>()) {
-        let word =
-            mix(mix(mix(seed.wrapping_add(imports::draw().wrapping_mul(STEP))) ^ revision) ^ time);
+        let word = mix(mix(seed.wrapping_add(imports::draw().wrapping_mul(STEP))) ^ time);
         part.copy_from_slice(&word.to_le_bytes()[..part.len()]);
     }
 }
@@ -90,10 +89,9 @@ mod tests {
         let first = drawn(&mut shard);
         assert_ne!(first[0], first[1], "a draw does not repeat another of its call");
         assert_eq!(first, drawn(&mut Harness::new()), "the same entry again");
-        // The same seed at the next revision.
         let mut seen = vec![first, drawn(&mut shard)];
-        seen.push(drawn(shard.set_time(1)));
-        seen.push(drawn(shard.set_seed(1)));
+        seen.push(drawn(shard.set_seed(0).set_time(1)));
+        seen.push(drawn(shard.set_seed(7)));
         let mut seen = seen.concat();
         seen.sort();
         seen.dedup();
@@ -101,5 +99,13 @@ mod tests {
         let mut odd = [0; 13];
         Harness::new().run(|| fill(&mut odd));
         assert_eq!(odd[..], first.concat()[..13]);
+    }
+
+    #[test]
+    fn cross_shard_call_draws_like_any_other() {
+        let mut drawn = [[0; 8]; 2];
+        Harness::new().run(|| fill(&mut drawn[0]));
+        Harness::new().across().run(|| fill(&mut drawn[1]));
+        assert_eq!(drawn[0], drawn[1]);
     }
 }

@@ -38,7 +38,7 @@ pub struct Page {
 impl Item {
     /// Returns the value as [`crate::store::get_as`] does, without another host call.
     pub fn value_as<T: DeserializeOwned>(&self) -> T {
-        value::from_postcard(&self.key, &self.record.value)
+        value::from_record(&self.key, &self.record.value)
     }
 
     /// Returns the value as [`crate::store::get_u64`] does, without another host call.

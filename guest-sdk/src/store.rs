@@ -2,9 +2,8 @@
 //!
 //! Promises that a call sees its own writes, and nothing of calls that come later. A key is 1 to
 //! 1,024 bytes, a value up to 1 MiB; breaking a limit, or using a key of another shard, ends the
-//! call and keeps nothing that it wrote. Numbers are kept as 8 bytes, little endian; other types in
-//! postcard (short, with no names: fields and cases can only be added by a new type) or in JSON
-//! (readable by anyone, several times as long, and dearer in fuel).
+//! call and keeps nothing that it wrote. Typed values are records ([`put_as`]), JSON ([`put_json`]), or
+//! 8 bytes without a type ([`put_u64`]). The SDKs for Python and TypeScript read and write all three.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -67,7 +66,7 @@ pub fn prefix(prefix: impl AsRef<[u8]>, limit: u32) -> Page {
 }
 
 /// Returns the keys from `start` (included; empty: the first) to `end` (excluded; `None`: the last), one by
-/// one, from either end. A call sees the keys of its shard, a call across shards sees all keys.
+/// one, from either end. The range must be within one `{tag}`, unless the call is cross-shard.
 pub fn range(start: impl AsRef<[u8]>, end: Option<&[u8]>) -> Range {
     Range::new(start.as_ref().to_vec(), end.map(<[u8]>::to_vec))
 }
@@ -83,31 +82,51 @@ pub fn below(key: &Key) -> Range {
     Range::new(start, Some(end))
 }
 
-/// Returns the value of a key that [`put_as`] wrote as the same type. Panics, which ends the call, if the
-/// key holds anything else, or anything more: going on with a wrong value would be worse.
+/// Returns the value of a key that [`put_as`] wrote.
+///
+/// Fields and variants are matched by name, so they can be reordered, and added (a field as an `Option` or with
+/// `#[serde(default)]`). An integer can be read as any integer type that holds it.
+///
+/// # Panics
+/// If the value has another type, or a field that `T` lacks: writing `T` back would erase that field. Serde reads
+/// internally tagged, untagged and flattened types by its own rules; give those `#[serde(deny_unknown_fields)]`.
 pub fn get_as<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
     let value = get(key.as_ref())?;
-    Some(value::from_postcard(key.as_ref(), &value))
+    Some(value::from_record(key.as_ref(), &value))
 }
 
-/// Keeps a value of any type, in postcard.
+/// Stores a value as a record: CBOR with the names of fields and variants. A `Vec<u8>` is an array of integers; use
+/// `serde_bytes` for a byte string, which costs far less fuel.
+///
+/// # Panics
+/// If the value would be read back differently, as `Some(None)` would.
 pub fn put_as<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
-    put(key, value::to_postcard(value));
+    put(key.as_ref(), value::to_record(key.as_ref(), value));
 }
 
-/// Returns a value as [`get_as`] does, from JSON.
+/// Returns a value from JSON. Floats are exact. Unlike [`get_as`], it skips fields that `T` lacks, unless `T` has
+/// `#[serde(deny_unknown_fields)]`.
+///
+/// # Panics
+/// If the value is not JSON of type `T`.
 pub fn get_json<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
     let value = get(key.as_ref())?;
     Some(value::from_json(key.as_ref(), &value))
 }
 
-/// Keeps a value of any type, in JSON.
+/// Stores a value as JSON.
+///
+/// # Panics
+/// If JSON cannot hold the value: NaN, an infinity, `Some(None)`, a map whose keys are structs.
 pub fn put_json<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
-    put(key, value::to_json(value));
+    put(key.as_ref(), value::to_json(key.as_ref(), value));
 }
 
-/// Returns the value of a key that [`put_u64`] wrote. Panics, which ends the call, if the key holds anything
-/// other than 8 bytes: going on with a wrong number would be worse.
+/// Returns the value of a key that [`put_u64`] wrote. The value has no type: any 8 bytes are read as a number,
+/// the text `12345678` too. Use [`get_as`] if the key may hold something else.
+///
+/// # Panics
+/// If the value is not 8 bytes long.
 pub fn get_u64(key: impl AsRef<[u8]>) -> Option<u64> {
     get(key).map(|value| value::number(&value))
 }

@@ -1,11 +1,18 @@
-//! A shard in memory, to test functions natively with `cargo test`.
+//! A shard in memory, for the tests of a function.
 //!
-//! Promises the rules of a real call: the function sees its own writes; `Ok` applies them at one new
-//! revision with versions as the state machine counts them, `Err` or a panic throws them away; the
-//! limits on keys, values and the write set hold (a real call ends where this panics); all keys of a call have one
-//! tag, for keys of other tags may live on other shards.
-//! Leaves out fuel and memory limits: for those run the component on a node. Lost replies,
-//! crashes and many clients are in [`faults`].
+//! [`Harness::invoke`] runs the built component in the engine of `aspen test`, with the fuel, memory limits and 32-bit
+//! arithmetic of a node. Use it to test exports:
+//!
+//! ```ignore
+//! let mut shard = Harness::new();
+//! assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
+//! assert!(shard.fuel() < Some(100_000));
+//! ```
+//!
+//! [`Harness::call`] and [`Harness::run`] run a closure natively on the same keys. Use them to prepare and inspect
+//! data, for fast unit tests, and for the fault simulation in [`faults`]. They follow the rules for commits, versions,
+//! tags and sizes, and panic where a node would end the call. They have no fuel or memory limit, and a `static` keeps
+//! its value between calls, whereas a node starts a new instance for each. `docs/guest-differences.md` has the list.
 //!
 //! ```
 //! use aspen_guest::{store, testing::Harness};
@@ -16,10 +23,13 @@
 //! assert_eq!(shard.get("{1}/greeted"), Some(b"ada".to_vec()));
 //! ```
 
+pub use self::engine::{Export, Fault};
 pub use self::harness::Harness;
 
+mod engine;
 pub mod faults;
 mod harness;
 pub(crate) mod host;
 mod limits;
+mod wire;
 mod world;

@@ -1,44 +1,51 @@
-//! Values as types: numbers of 8 bytes, postcard, JSON.
+//! Values as types: 8-byte numbers, records, JSON.
 //!
-//! Promises that a value of another type is never read as the wanted one: the call ends instead. Going
-//! on with a wrong value would be worse.
+//! A value that cannot be written or read faithfully ends the call: continuing with a wrong value would be worse.
+
+use std::any::type_name;
+use std::fmt::Display;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use crate::cbor;
 
 /// Returns a value that is a number of 8 bytes, little endian.
 pub(crate) fn number(value: &[u8]) -> u64 {
     u64::from_le_bytes(value.try_into().expect("value is a number of 8 bytes"))
 }
 
-/// Returns the value of `key`, which is postcard and nothing more.
-pub(crate) fn from_postcard<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
-    match postcard::take_from_bytes(value) {
-        Ok((decoded, [])) => decoded,
-        Ok(_) => undecodable::<T>(key, &"bytes are left over"),
-        Err(error) => undecodable::<T>(key, &error),
-    }
+/// Returns the value of `key`, which is a record.
+pub(crate) fn from_record<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
+    cbor::from_bytes(value).unwrap_or_else(|error| fail("read", key, type_name::<T>(), &error))
 }
 
-/// Returns the bytes of a value in postcard.
-pub(crate) fn to_postcard<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("the type can be written in postcard")
+/// Returns a value for `key` as a record.
+pub(crate) fn to_record<T: Serialize + ?Sized>(key: &[u8], value: &T) -> Vec<u8> {
+    cbor::to_bytes(value).unwrap_or_else(|error| fail("write", key, type_name::<T>(), &error))
 }
 
 /// Returns the value of `key`, which is JSON.
 pub(crate) fn from_json<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
     let decoded = serde_json::from_slice(value);
-    decoded.unwrap_or_else(|error| undecodable::<T>(key, &error))
+    decoded.unwrap_or_else(|error| fail("read", key, type_name::<T>(), &error))
 }
 
-/// Returns the bytes of a value in JSON.
-pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    serde_json::to_vec(value).expect("the type can be written in JSON")
+/// Returns a value for `key` as JSON.
+pub(crate) fn to_json<T: Serialize + ?Sized>(key: &[u8], value: &T) -> String {
+    let json = serde_json::to_string(value);
+    let json = json.unwrap_or_else(|error| fail("write", key, type_name::<T>(), &error));
+    // serde_json writes `null` for what it cannot represent, so other texts need no second pass.
+    if json.contains("null")
+        && let Err(error) = cbor::check_json(value)
+    {
+        fail("write", key, type_name::<T>(), &error);
+    }
+    json
 }
 
 /// Ends the call. The caller gets the text.
-#[expect(clippy::panic, reason = "a panic ends the call, which the caller of `get_as` is told")]
-fn undecodable<T>(key: &[u8], why: &dyn std::fmt::Display) -> ! {
-    let (key, name) = (key.escape_ascii(), std::any::type_name::<T>());
-    panic!("value of {key} is no {name}: {why}");
+#[expect(clippy::panic, reason = "a panic ends the call, as `get_as` and `put_as` document")]
+fn fail(verb: &str, key: &[u8], name: &str, why: &dyn Display) -> ! {
+    panic!("cannot {verb} {} as {name}: {why}", key.escape_ascii());
 }

@@ -137,12 +137,15 @@ fn values_come_back_as_their_type() {
         assert_eq!((read("cart").value_as::<Cart>(), read("count").value_u64()), (cart(), 7));
     });
     assert_eq!(shard.get("json").unwrap(), br#"{"items":[3,300],"note":"ring twice"}"#);
-    assert_eq!(shard.get("cart").unwrap().len(), 1 + 1 + 2 + 1 + 1 + 10);
+    assert_eq!(
+        shard.get("cart").unwrap(),
+        b"\xd9\xd9\xf7\xa2eitems\x82\x03\x19\x01\x2cdnotejring twice"
+    );
 }
 
 #[test]
 fn value_of_another_type_ends_the_call() {
-    let check = |value: &str, read: fn(), text: &str| {
+    let check = |value: &[u8], read: fn(), text: &str| {
         let mut shard = Harness::new().across().with("cart", value);
         let call = || {
             store::put("other", "");
@@ -153,9 +156,10 @@ fn value_of_another_type_ends_the_call() {
         assert!(said.starts_with(text), "{said}");
         assert_eq!(shard.get("other"), None);
     };
-    let postcard: fn() = || drop(store::get_as::<Cart>("cart"));
-    check("\x01", postcard, "value of cart is no store::Cart: ");
-    check("\0\0more", postcard, "value of cart is no store::Cart: bytes are left over");
+    let record: fn() = || drop(store::get_as::<Cart>("cart"));
+    check(b"\x01", record, "cannot read cart as store::Cart: put_as did not write it");
+    let longer = b"\xd9\xd9\xf7\xa1eitems\x80more";
+    check(longer, record, "cannot read cart as store::Cart: bytes are left over");
     let json: fn() = || drop(store::get_json::<Cart>("cart"));
-    check("{}", json, "value of cart is no store::Cart: missing field `items`");
+    check(b"{}", json, "cannot read cart as store::Cart: missing field `items`");
 }

@@ -1,9 +1,14 @@
-//! [`Harness`]: the door of the shard in memory.
+//! [`Harness`]: a shard in memory, on which a test calls the component or native code.
 
+use std::any::type_name;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::engine::{self, Export, Fault};
 use super::host::{self, NodeCrash};
 use super::world::{World, Writes};
 use crate::prefix::prefix_end;
@@ -23,6 +28,7 @@ impl Harness {
 
     /// Lets calls use keys of any tag from now on, as a call with `--across` does. Other calls panic at the first
     /// key that has another tag than the keys before it: a node may have that key on another shard.
+    /// `context::revision` faults in such a call.
     pub fn across(mut self) -> Self {
         self.set_across();
         self
@@ -34,18 +40,69 @@ impl Harness {
         self
     }
 
-    /// Calls a function that returns a `result`: an `Err` throws its writes away.
+    /// Calls an export of the built component with a tuple of arguments, as a node does:
+    /// `shard.invoke(Component::add, ("hits".into(), 2))`. An `Err` discards the call's writes.
+    ///
+    /// # Panics
+    /// If the call faults, or the test was not started by `aspen test`.
+    #[track_caller]
+    #[expect(clippy::panic, reason = "the test fails")]
+    pub fn invoke<F, Args: Serialize>(&mut self, export: F, args: Args) -> F::Output
+    where
+        F: Export<Args, Output: DeserializeOwned>,
+    {
+        match self.try_invoke(export, args) {
+            Ok(output) => output,
+            Err(fault) => {
+                panic!("{} faulted: {fault}\nlog: {:#?}", type_name::<F>(), self.world.log)
+            }
+        }
+    }
+
+    /// Calls an export as [`Harness::invoke`] does, for a test that expects a fault.
+    ///
+    /// # Errors
+    /// If the function panics, runs out of fuel or memory, or breaks a rule of the store.
+    ///
+    /// # Panics
+    /// If the test was not started by `aspen test`.
+    #[track_caller]
+    #[expect(clippy::panic, reason = "the test fails")]
+    pub fn try_invoke<F, Args: Serialize>(&mut self, _: F, args: Args) -> Result<F::Output, Fault>
+    where
+        F: Export<Args, Output: DeserializeOwned>,
+    {
+        let called = engine::call::<F, Args>(&mut self.world, &args);
+        self.next_seed();
+        match called {
+            Ok(result) => result,
+            Err(error) => panic!("cannot call {}: {error}", type_name::<F>()),
+        }
+    }
+
+    /// Returns the fuel of the last call; `None` if it ran natively. A fault costs the whole budget.
+    pub fn fuel(&self) -> Option<u64> {
+        self.world.fuel
+    }
+
+    /// Each log entry has its own seed.
+    fn next_seed(&mut self) {
+        self.world.seed = self.world.seed.wrapping_add(1);
+    }
+
+    /// Runs native code that returns a `result`: an `Err` throws its writes away.
     pub fn call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.enter(function, Result::is_ok)
     }
 
-    /// Calls a function that returns anything else: its writes are applied unless it panics.
+    /// Runs native code that returns anything else: its writes are applied unless it panics.
     pub fn run<T>(&mut self, function: impl FnOnce() -> T) -> T {
         self.enter(function, |_| true)
     }
 
     fn enter<T>(&mut self, function: impl FnOnce() -> T, is_ok: impl FnOnce(&T) -> bool) -> T {
         let (result, writes) = self.attempt(function);
+        self.next_seed();
         let value = result.unwrap_or_else(|panic| resume_unwind(panic));
         if is_ok(&value) {
             self.world.commit(writes);
@@ -79,6 +136,7 @@ impl Harness {
         self.world.log.clear();
         self.world.first_key = None;
         self.world.draws = 0;
+        self.world.fuel = None;
         host::enter(mem::take(&mut self.world));
         let result = catch_unwind(AssertUnwindSafe(function));
         self.world = host::leave();
@@ -125,7 +183,7 @@ impl Harness {
         self
     }
 
-    /// Sets the result of `context::seed` from now on.
+    /// Sets the result of `context::seed` for the next call. Each call adds 1 to it.
     pub fn set_seed(&mut self, seed: u64) -> &mut Self {
         self.world.seed = seed;
         self
@@ -219,7 +277,7 @@ mod tests {
 
     #[test]
     fn context_is_what_the_test_says() {
-        let mut shard = Harness::new().across().with("key", "");
+        let mut shard = Harness::new().with("key", "");
         shard.set_time(5).set_seed(6).set_caller([7; 32]).set_principal("ada", &["till", "clerk"]);
         shard.run(|| {
             assert_eq!((context::revision(), context::time_ms(), context::seed()), (2, 5, 6));
@@ -229,6 +287,12 @@ mod tests {
             context::log("é".repeat(200));
         });
         assert_eq!(shard.log_lines(), ["é".repeat(128)]);
+    }
+
+    #[test]
+    #[should_panic = "a cross-shard call has no revision"]
+    fn cross_shard_call_has_no_revision() {
+        Harness::new().across().run(context::revision);
     }
 
     #[test]
@@ -259,6 +323,8 @@ mod tests {
         });
         fails(|| assert!(store::exists("{a}/1") && !store::exists("plain")));
         fails(|| drop(store::scan("", None, 9)));
+        fails(|| assert!(store::exists("{a}/1") && store::prefix_iter("{empty}/").count() == 0));
+        fails(|| drop(store::prefix("{e", 9)));
         shard.run(|| store::put("{a}/2", store::get("{a}/1").unwrap()));
         shard.run(|| assert_eq!(store::prefix_iter("{b}/").count(), 1));
         shard.across().run(|| assert_eq!(store::range("", None).count(), 3));

@@ -68,9 +68,8 @@ pub(crate) fn exists(key: &[u8]) -> bool {
 
 pub(crate) fn scan(start: &[u8], end: Option<&[u8]>, reverse: bool, limit: u32) -> Page {
     with(|world| {
-        let page = world.scan(start, end, reverse, limit);
-        page.items.iter().for_each(|item| world.touch(&item.key));
-        page
+        world.touch_range(start, end);
+        world.scan(start, end, reverse, limit)
     })
 }
 
@@ -95,7 +94,10 @@ pub(crate) fn delete(key: &[u8]) -> bool {
 }
 
 pub(crate) fn revision() -> u64 {
-    with(|world| world.revision + 1)
+    with(|world| {
+        assert!(!world.is_across, "a cross-shard call has no revision until it commits");
+        world.revision + 1
+    })
 }
 
 pub(crate) fn time_ms() -> u64 {

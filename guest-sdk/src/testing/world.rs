@@ -4,9 +4,10 @@
 //! them.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use super::limits::{PAGE_BYTES, PAGE_ENTRIES_MAX, WRITES_BYTES_MAX, WRITES_MAX};
+use crate::prefix::prefix_end;
 use crate::record::{Item, Page, Versioned};
 
 /// The writes of a call; `None` is a delete.
@@ -33,6 +34,8 @@ pub(super) struct World {
     pub principal: Option<String>,
     pub roles: Vec<String>,
     pub log: Vec<String>,
+    /// Fuel of the last call, if it ran the component.
+    pub fuel: Option<u64>,
 }
 
 impl World {
@@ -64,6 +67,24 @@ impl World {
             "key {text} has another tag than {first_text}, which the call used before: they may live on \
              different shards. Give both one {{tag}}, or test calls across shards: Harness::across"
         );
+    }
+
+    /// Notes that the running call scans a range. Panics unless the range is within the call's tag, even if it holds
+    /// no keys.
+    pub(super) fn touch_range(&mut self, start: &[u8], end: Option<&[u8]>) {
+        if self.is_across || end.is_some_and(|end| end <= start) {
+            return;
+        }
+        let is_one_key = end.and_then(|end| end.strip_suffix(&[0])) == Some(start);
+        let tag_end = braces(start).and_then(|inside| prefix_end(&start[..=inside.end]));
+        let is_within_tag = end.zip(tag_end).is_some_and(|(end, tag_end)| *end <= *tag_end);
+        assert!(
+            is_one_key || is_within_tag,
+            "the scan from \"{}\" can reach another tag: start the range with a whole {{tag}}, or test \
+             calls across shards: Harness::across",
+            start.escape_ascii()
+        );
+        self.touch(start);
     }
 
     /// Returns a key as the running call sees it.
@@ -129,10 +150,12 @@ impl World {
 
 /// Returns the part of a key that decides its shard: the first braced part that is not empty, or the whole key.
 fn tag(key: &[u8]) -> &[u8] {
-    let Some(open) = key.iter().position(|byte| *byte == b'{') else { return key };
-    let inside = &key[open + 1..];
-    match inside.iter().position(|byte| *byte == b'}') {
-        Some(close) if close > 0 => &inside[..close],
-        _ => key,
-    }
+    braces(key).map_or(key, |inside| &key[inside])
+}
+
+/// Returns the positions inside the first braces of a key, unless there are none.
+fn braces(key: &[u8]) -> Option<Range<usize>> {
+    let start = key.iter().position(|byte| *byte == b'{')? + 1;
+    let length = key[start..].iter().position(|byte| *byte == b'}')?;
+    (length > 0).then_some(start..start + length)
 }

@@ -37,6 +37,7 @@ use crate::commands::route::Route;
 use crate::commands::schedules::{Schedule, Schedules, Unschedule};
 use crate::commands::sign::Sign;
 use crate::commands::status::Status;
+use crate::commands::test::Test;
 use crate::commands::top::Top;
 use crate::commands::txn::Txn;
 use crate::commands::values::timeout;
@@ -44,7 +45,7 @@ use crate::commands::verify::Verify;
 use crate::commands::{
     access, audit, backup, build, calls, changes, checkup, client_gen, cluster, compile_check,
     components, dev, doctor, import, keys, leases, logs, metrics, node, quota, rehearse, replay,
-    restore, route, schedules, sign, status, top, txn, verify,
+    restore, route, schedules, sign, status, test, top, txn, verify,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -145,10 +146,12 @@ pub enum Command {
     Verify(Verify),
     /// Check the cluster, or the folder of a node that does not run: say what is wrong and what to do.
     Doctor(Doctor),
-    /// Start a function in Rust, TypeScript or Python: WIT, code and native tests.
+    /// Start a function in Rust, TypeScript or Python: WIT, code and tests.
     New(New),
     /// Build a function, or a core module, into a component.
     Build(Build),
+    /// Build a function and run its tests against the component, with a node's fuel, memory and tag rules.
+    Test(Test),
     /// Sign a component for a name that demands signatures; needs no cluster.
     Sign(Sign),
     /// Upload a component and let a name point to it.
@@ -249,6 +252,7 @@ impl Cli {
             Command::Node(options) => node::run(options, self.timeout).await,
             Command::New(options) => build::new(options),
             Command::Build(options) => build::run(options),
+            Command::Test(options) => test::run(options).await,
             Command::Sign(options) => sign::run(options),
             Command::Replay(options) => replay::run(options),
             Command::Doctor(Doctor { data: Some(data), json, .. }) => {
@@ -337,6 +341,7 @@ impl Command {
             | Command::Node(_)
             | Command::New(_)
             | Command::Build(_)
+            | Command::Test(_)
             | Command::Replay(_)
             | Command::Restore(_)
             | Command::Completions { .. }

@@ -44,6 +44,7 @@ pub mod restore;
 pub mod route;
 pub mod schedules;
 pub mod status;
+pub mod test;
 pub mod top;
 pub mod txn;
 pub mod verify;

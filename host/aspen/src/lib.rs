@@ -8,8 +8,9 @@
 //! - `print`: lines, sizes, times and records on standard output
 //! - `txn_words`, `txn_print`, `txn_text`: transactions as text
 //! - `language`: the languages of functions and clients
-//! - `build`, `scaffold`: new functions and their components
 //! - `client_gen`: typed clients of components
+//! - `build`, `scaffold`: new functions and their components
+//! - `test_engine`: runs a component for the tests of its project
 //! - `reach`, `server`, `member`, `dev`, `join`: nodes in this process
 //! - `metrics`: the figures of nodes as Prometheus reads them
 //! - `backup`: everything of a cluster in a folder, and a new cluster of it
@@ -36,13 +37,16 @@ pub mod txn_text;
 #[cfg(not(madsim))]
 pub mod language;
 
+pub mod client_gen;
+
 pub mod build;
 #[cfg(not(madsim))]
 pub mod scaffold;
 
 #[cfg(not(madsim))]
-pub mod client_gen;
+pub mod test_engine;
 
+#[cfg(not(madsim))]
 #[cfg(not(madsim))]
 pub mod reach;
 #[cfg(not(madsim))]

@@ -42,13 +42,10 @@ pub fn create(name: &str, language: Language) -> Result<(), Failure> {
     for (path, text) in template.sdk {
         write(&root.join(template.sdk_folder).join(path), text)?;
     }
-    let Template { test, component, .. } = template;
-    let (build, upload) =
-        (format!("aspen build {name}"), format!("aspen upload {name}/{component} --name {name}"));
-    let test = format!("(cd {name} && {test})");
-    // The tests in other languages need the types that the build makes.
-    let [first, second] = if language == Language::Rust { [test, build] } else { [build, test] };
-    say(&format!("{name}/ is a function in {language}. Next:\n  {first}\n  {second}\n  {upload}"))
+    let Template { component, .. } = template;
+    let upload = format!("aspen upload {name}/{component} --name {name}");
+    let next = format!("aspen test {name}\n  aspen build {name}\n  {upload}");
+    say(&format!("{name}/ is a function in {language}. Next:\n  {next}"))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {

@@ -114,9 +114,6 @@ impl Toolchain {
         for (setting, value) in PROFILE {
             cargo.env(format!("CARGO_PROFILE_RELEASE_{setting}"), value);
         }
-        // With the names of functions, a refusal tells the function and its crate.
-        let strip = "CARGO_PROFILE_RELEASE_STRIP";
-        cargo.envs(std::env::var_os(strip).map(|own| (strip, own)));
         cargo.stderr(Stdio::inherit());
         let output = cargo.output().context(RunSnafu { program: "cargo" })?;
         ensure!(output.status.success(), CargoSnafu { dir });
@@ -185,14 +182,17 @@ fn conditions(flags: &Json) -> Vec<String> {
     after.chain(joined.map(|flag| flag.to_string())).collect()
 }
 
-/// Settings for speed, for fuel follows speed. Size is no concern: the examples have 14 to 42 KiB. A
-/// panic ends the call anyway, so nothing is unwound.
-const PROFILE: [(&str, &str); 5] = [
+/// Settings for speed, for fuel follows speed. Size is no concern: a component may have 2 MiB. A
+/// panic ends the call anyway, so nothing is unwound. Integer overflow panics in every crate, as it does in
+/// `cargo test`: a wrapped number would be committed.
+const PROFILE: [(&str, &str); 6] = [
+    ("OVERFLOW_CHECKS", "true"),
     ("OPT_LEVEL", "3"),
     ("LTO", "fat"),
     ("CODEGEN_UNITS", "1"),
     ("PANIC", "abort"),
-    ("STRIP", "symbols"),
+    // Function names stay: refusals and faults name the function.
+    ("STRIP", "debuginfo"),
 ];
 
 /// Returns the core module that a message of cargo announces, if the module is of the crate in `dir`.

@@ -46,6 +46,11 @@ pub fn new(options: &New) -> Result<(), Failure> {
 
 /// Builds a function, and writes the component if a node would take it.
 pub fn run(options: &Build) -> Result<(), Failure> {
+    component(options).map(drop)
+}
+
+/// Builds and writes a component as [`run`] does, and returns it.
+pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
     let Build { dir, output, target_dir } = options;
     let message = |error: &dyn std::fmt::Display| Failure::Refused { message: error.to_string() };
     if !dir.exists() {
@@ -66,7 +71,7 @@ pub fn run(options: &Build) -> Result<(), Failure> {
         .map_err(|error| message(&format!("cannot write {}: {error}", output.display())))?;
     say(&format!("{} ({} bytes)", output.display(), component.len()))?;
     warn(&component, &manifest);
-    Ok(())
+    Ok(component)
 }
 
 /// Returns the text of an error, with the type in the crate's WIT that no function can have: the compiler has

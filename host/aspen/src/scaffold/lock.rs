@@ -11,7 +11,7 @@ const OWN: &str = include_str!("../../../../Cargo.lock");
 /// The line between two packages.
 const PACKAGE: &str = "\n[[package]]\n";
 
-/// Returns the lock of the crate `name`, which needs the SDK alone. `sdk` is the manifest of the SDK.
+/// Returns the lock of the crate `name`, which needs the SDK and serde. `sdk` is the manifest of the SDK.
 pub(super) fn lock(name: &str, sdk: &str) -> String {
     let own: Vec<Package> = OWN.split(PACKAGE).skip(1).map(Package::read).collect();
     let find = |wanted: &str| {
@@ -36,7 +36,7 @@ pub(super) fn lock(name: &str, sdk: &str) -> String {
     }
     let new = |name, dependencies| Package { name, version: "0.1.0", source: "", dependencies };
     packages.insert(("aspen-guest", "0.1.0"), new("aspen-guest", of_sdk));
-    packages.insert((name, "0.1.0"), new(name, vec!["aspen-guest"]));
+    packages.insert((name, "0.1.0"), new(name, vec!["aspen-guest", "serde"]));
     let head = OWN.split(PACKAGE).next().unwrap_or_default();
     let texts = packages.values().map(|package| package.text(&packages));
     head.to_string() + &texts.collect::<String>()

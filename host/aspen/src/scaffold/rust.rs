@@ -5,53 +5,44 @@
 use super::lock::lock;
 use super::template::Template;
 
+/// Lists files of this repository with their paths, which they keep inside `aspen/`.
+macro_rules! files {
+    ($($path:literal,)*) => {
+        &[("guest-sdk/Cargo.toml", SDK_MANIFEST), $(($path, include_str!(concat!("../../../../", $path)))),*]
+    };
+}
+
 /// The files of the SDK, by their path inside `aspen/`.
-const SDK: &[(&str, &str)] = &[
-    ("wit/aspen.wit", include_str!("../../../../wit/aspen.wit")),
-    ("guest-sdk/src/lib.rs", include_str!("../../../../guest-sdk/src/lib.rs")),
-    ("guest-sdk/src/alloc.rs", include_str!("../../../../guest-sdk/src/alloc.rs")),
-    ("guest-sdk/src/context.rs", include_str!("../../../../guest-sdk/src/context.rs")),
-    ("guest-sdk/src/imports.rs", include_str!("../../../../guest-sdk/src/imports.rs")),
-    ("guest-sdk/src/keys.rs", include_str!("../../../../guest-sdk/src/keys.rs")),
-    ("guest-sdk/src/panic.rs", include_str!("../../../../guest-sdk/src/panic.rs")),
-    ("guest-sdk/src/prefix.rs", include_str!("../../../../guest-sdk/src/prefix.rs")),
-    ("guest-sdk/src/range.rs", include_str!("../../../../guest-sdk/src/range.rs")),
-    ("guest-sdk/src/random.rs", include_str!("../../../../guest-sdk/src/random.rs")),
-    ("guest-sdk/src/record.rs", include_str!("../../../../guest-sdk/src/record.rs")),
-    ("guest-sdk/src/store.rs", include_str!("../../../../guest-sdk/src/store.rs")),
-    ("guest-sdk/src/testing.rs", include_str!("../../../../guest-sdk/src/testing.rs")),
-    (
-        "guest-sdk/src/testing/faults.rs",
-        include_str!("../../../../guest-sdk/src/testing/faults.rs"),
-    ),
-    (
-        "guest-sdk/src/testing/faults/client.rs",
-        include_str!("../../../../guest-sdk/src/testing/faults/client.rs"),
-    ),
-    (
-        "guest-sdk/src/testing/faults/random.rs",
-        include_str!("../../../../guest-sdk/src/testing/faults/random.rs"),
-    ),
-    (
-        "guest-sdk/src/testing/faults/sim.rs",
-        include_str!("../../../../guest-sdk/src/testing/faults/sim.rs"),
-    ),
-    (
-        "guest-sdk/src/testing/faults/world.rs",
-        include_str!("../../../../guest-sdk/src/testing/faults/world.rs"),
-    ),
-    (
-        "guest-sdk/src/testing/harness.rs",
-        include_str!("../../../../guest-sdk/src/testing/harness.rs"),
-    ),
-    ("guest-sdk/src/testing/host.rs", include_str!("../../../../guest-sdk/src/testing/host.rs")),
-    (
-        "guest-sdk/src/testing/limits.rs",
-        include_str!("../../../../guest-sdk/src/testing/limits.rs"),
-    ),
-    ("guest-sdk/src/testing/world.rs", include_str!("../../../../guest-sdk/src/testing/world.rs")),
-    ("guest-sdk/src/value.rs", include_str!("../../../../guest-sdk/src/value.rs")),
-    ("guest-sdk/Cargo.toml", SDK_MANIFEST),
+const SDK: &[(&str, &str)] = files![
+    "wit/aspen.wit",
+    "guest-sdk/src/alloc.rs",
+    "guest-sdk/src/cbor.rs",
+    "guest-sdk/src/cbor/de.rs",
+    "guest-sdk/src/cbor/ser.rs",
+    "guest-sdk/src/cbor/token.rs",
+    "guest-sdk/src/context.rs",
+    "guest-sdk/src/imports.rs",
+    "guest-sdk/src/keys.rs",
+    "guest-sdk/src/lib.rs",
+    "guest-sdk/src/panic.rs",
+    "guest-sdk/src/prefix.rs",
+    "guest-sdk/src/random.rs",
+    "guest-sdk/src/range.rs",
+    "guest-sdk/src/record.rs",
+    "guest-sdk/src/store.rs",
+    "guest-sdk/src/testing.rs",
+    "guest-sdk/src/testing/engine.rs",
+    "guest-sdk/src/testing/faults.rs",
+    "guest-sdk/src/testing/faults/client.rs",
+    "guest-sdk/src/testing/faults/random.rs",
+    "guest-sdk/src/testing/faults/sim.rs",
+    "guest-sdk/src/testing/faults/world.rs",
+    "guest-sdk/src/testing/harness.rs",
+    "guest-sdk/src/testing/host.rs",
+    "guest-sdk/src/testing/limits.rs",
+    "guest-sdk/src/testing/wire.rs",
+    "guest-sdk/src/testing/world.rs",
+    "guest-sdk/src/value.rs",
 ];
 
 const SDK_MANIFEST: &str = r#"[package]
@@ -64,8 +55,7 @@ publish = false
 [dependencies]
 wit-bindgen = "0.61"
 serde = { version = "1", features = ["derive"] }
-postcard = { version = "1", default-features = false, features = ["use-std"] }
-serde_json = "1"
+serde_json = { version = "1", features = ["float_roundtrip"] }
 "#;
 
 const MANIFEST: &str = r#"[package]
@@ -79,6 +69,7 @@ crate-type = ["cdylib", "rlib"]
 
 [dependencies]
 aspen-guest = { path = "aspen/guest-sdk" }
+serde = { version = "1", features = ["derive"] }
 
 [workspace]
 exclude = ["aspen"]
@@ -93,11 +84,11 @@ world NAME {
 }
 "#;
 
-const CODE: &str = r#"//! A counter per name. Build with `aspen build`, upload the result, call `add`.
+const CODE: &str = r#"//! A counter per name. Test with `aspen test`, build with `aspen build`, upload the result, call `add`.
 
 use aspen_guest::store;
 
-aspen_guest::function!({ world: "NAME", path: "wit" });
+aspen_guest::function!({ world: "NAME", path: "wit" }, derive_serde);
 
 struct Component;
 
@@ -120,16 +111,16 @@ mod tests {
     #[test]
     fn counter_adds_up() {
         let mut shard = Harness::new();
-        assert_eq!(shard.call(|| Component::add("hits".into(), 2)), Ok(2));
-        assert_eq!(shard.call(|| Component::add("hits".into(), 3)), Ok(5));
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 3)), Ok(5));
     }
 
     #[test]
     fn overflow_changes_nothing() {
         let mut shard = Harness::new();
-        assert_eq!(shard.call(|| Component::add("hits".into(), 2)), Ok(2));
-        assert!(shard.call(|| Component::add("hits".into(), u64::MAX)).is_err());
-        assert_eq!(shard.call(|| Component::add("hits".into(), 0)), Ok(2));
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
+        assert!(shard.invoke(Component::add, ("hits".into(), u64::MAX)).is_err());
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 0)), Ok(2));
     }
 }
 "#;
@@ -144,5 +135,5 @@ pub(super) fn template(name: &str) -> Template {
         ("Cargo.lock".into(), lock(name, SDK_MANIFEST)),
     ];
     let component = format!("{}.wasm", name.replace('-', "_"));
-    Template { own: own.into(), sdk_folder: "aspen", sdk: SDK, test: "cargo test", component }
+    Template { own: own.into(), sdk_folder: "aspen", sdk: SDK, component }
 }

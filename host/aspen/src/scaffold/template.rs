@@ -21,8 +21,6 @@ pub(super) struct Template {
     pub sdk_folder: &'static str,
     /// The files of the SDK, by their path in its folder.
     pub sdk: &'static [(&'static str, &'static str)],
-    /// Runs the tests.
-    pub test: &'static str,
     /// The file that `aspen build` makes.
     pub component: String,
 }

@@ -32,6 +32,7 @@ mod service;
 mod session;
 mod status;
 mod survivor;
+mod testing;
 mod text;
 mod top;
 mod txn;

@@ -7,7 +7,8 @@ use aspen_client::{Client, KeyRange};
 use aspen_tests::small_disk::SmallDisk;
 use futures::future::{AbortHandle, Abortable};
 
-use crate::server::{ASPEN, Server, aspen, guests, path};
+use crate::server::{ASPEN, Server, aspen, path, told};
+use crate::testing::aspen_test;
 
 /// Returns exit code and output: the error output if there is any.
 fn run(dir: &Path, args: &[&str]) -> (i32, String) {
@@ -152,16 +153,11 @@ fn process_new_function_tests_builds_and_runs() {
     assert_eq!(new("counter").status.code(), Some(1), "it exists already");
     assert_eq!(new("Bad Name").status.code(), Some(2));
     let source = folder.path().join("counter");
-    let tested = clean_cargo()
-        .args(["test", "--target-dir", guests()])
-        .current_dir(&source)
-        .output()
-        .unwrap();
-    assert!(tested.status.success(), "{}", String::from_utf8_lossy(&tested.stderr));
-    let mut build = Command::new(ASPEN);
-    build.args(["build", "counter"]).env("ASPEN_TARGET_DIR", guests()).current_dir(folder.path());
-    let built = build.output().unwrap();
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    let (code, output, errors) = told(aspen_test(&source).output().unwrap());
+    assert!(code == 0 && output.contains("2 passed"), "{output}{errors}");
+    let (code, _, errors) =
+        told(aspen_test(&source).args(["--", "--no-such-option"]).output().unwrap());
+    assert!(code == 1 && errors.contains("aspen: the tests failed"), "{errors}");
 
     let dir = folder.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
@@ -189,18 +185,6 @@ fn process_new_function_tests_builds_and_runs() {
     assert_eq!(add("18446744073709551615").1, "aspen: the function returned an error: overflow");
     assert_eq!(add("many").0, 2);
     server.interrupt();
-}
-
-/// Cargo without the settings that an outer cargo gives its tests.
-fn clean_cargo() -> Command {
-    let mut cargo = Command::new("cargo");
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("CARGO") && text != "CARGO_HOME" || text == "RUSTFLAGS" {
-            cargo.env_remove(&name);
-        }
-    }
-    cargo
 }
 
 #[test]

@@ -1,0 +1,315 @@
+//! Writes any serde type as a record.
+//!
+//! Refuses what a reader would get back differently: `Some(None)`, duplicate keys, and nesting beyond the reader's limit.
+//! The serializer stays "human readable", serde's default: serde reads tagged enums and flattened fields through a
+//! buffer that always is, so a `Uuid` in its compact encoding could be written there but never read.
+
+use std::ops::Range;
+
+use serde::ser::{self, Serialize};
+
+use super::token::{DEPTH_MAX, Error, NULL, PREFIX, Token, check_unique};
+
+/// Holds most records, so that the buffer does not have to grow.
+const CAPACITY: usize = 128;
+
+/// Returns the record of a value.
+pub(crate) fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
+    write(value, false)
+}
+
+/// Fails for a value that serde_json would replace by `null`: NaN, an infinity, `Some(None)`.
+pub(crate) fn check_json<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
+    write(value, true).map(drop)
+}
+
+fn write<T: Serialize + ?Sized>(value: &T, is_json: bool) -> Result<Vec<u8>, Error> {
+    let mut writer = Writer { out: Vec::with_capacity(CAPACITY), depth: 0, is_json };
+    writer.out.extend_from_slice(&PREFIX);
+    value.serialize(&mut writer)?;
+    Ok(writer.out)
+}
+
+struct Writer {
+    out: Vec<u8>,
+    depth: usize,
+    /// Floats must be finite.
+    is_json: bool,
+}
+
+/// An open array or map. Its length is counted, because serde does not always know it in advance.
+struct Container<'a> {
+    writer: &'a mut Writer,
+    header: fn(usize) -> Token<'static>,
+    /// The position of the one byte that is reserved for the header.
+    start: usize,
+    length: usize,
+    /// The depth to return to: an enum variant opens two levels.
+    outer_depth: usize,
+    /// The positions of the keys of a map. The fields of a struct are unique already.
+    keys: Vec<Range<usize>>,
+}
+
+impl Writer {
+    #[inline]
+    fn token(&mut self, token: Token<'_>) -> Result<(), Error> {
+        token.write(&mut self.out);
+        Ok(())
+    }
+
+    fn descend(&mut self) -> Result<(), Error> {
+        self.depth += 1;
+        if self.depth > DEPTH_MAX { Err(Error::too_deep()) } else { Ok(()) }
+    }
+
+    /// Opens the map of one entry that holds the payload of an enum variant.
+    fn variant(&mut self, name: &str) -> Result<(), Error> {
+        self.descend()?;
+        self.token(Token::Map(1))?;
+        self.token(Token::Text(name))
+    }
+
+    #[inline]
+    fn open(
+        &mut self,
+        variant: Option<&str>,
+        header: fn(usize) -> Token<'static>,
+    ) -> Result<Container<'_>, Error> {
+        let outer_depth = self.depth;
+        if let Some(name) = variant {
+            self.variant(name)?;
+        }
+        self.descend()?;
+        let start = self.out.len();
+        self.out.push(0);
+        Ok(Container { writer: self, header, start, length: 0, outer_depth, keys: vec![] })
+    }
+}
+
+impl Container<'_> {
+    fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        let index = self.length;
+        self.length += 1;
+        value.serialize(&mut *self.writer).map_err(|error| error.within(&index))
+    }
+
+    fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), Error> {
+        self.length += 1;
+        self.writer.token(Token::Text(name))?;
+        value.serialize(&mut *self.writer).map_err(|error| error.within(&name))
+    }
+
+    #[inline]
+    fn close(self) -> Result<(), Error> {
+        let Self { writer, header, start, length, outer_depth, keys } = self;
+        if keys.len() > 1 {
+            check_unique(keys.into_iter().map(|key| &writer.out[key]).collect())?;
+        }
+        writer.depth = outer_depth;
+        // Encode the header at the end, then move it to its place.
+        let out = &mut writer.out;
+        let end = out.len();
+        header(length).write(out);
+        out[start] = out[end];
+        let more = out.len() - end - 1;
+        if more > 0 {
+            out[start + 1..].rotate_right(more);
+        }
+        out.truncate(end + more);
+        Ok(())
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident: $type:ty),*) => {$(
+        fn $method(self, number: $type) -> Result<(), Error> {
+            self.token(Token::integer(number.into()))
+        }
+    )*};
+}
+
+impl<'a> ser::Serializer for &'a mut Writer {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Container<'a>;
+    type SerializeTuple = Container<'a>;
+    type SerializeTupleStruct = Container<'a>;
+    type SerializeTupleVariant = Container<'a>;
+    type SerializeMap = Container<'a>;
+    type SerializeStruct = Container<'a>;
+    type SerializeStructVariant = Container<'a>;
+
+    integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64);
+    integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
+
+    fn serialize_i128(self, number: i128) -> Result<(), Error> {
+        self.token(Token::integer(number))
+    }
+
+    fn serialize_u128(self, number: u128) -> Result<(), Error> {
+        self.token(Token::Unsigned(number))
+    }
+
+    fn serialize_bool(self, value: bool) -> Result<(), Error> {
+        self.token(Token::Bool(value))
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<(), Error> {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<(), Error> {
+        if self.is_json && !number.is_finite() {
+            return Err(Error::new("JSON has no NaN or infinity"));
+        }
+        self.token(Token::Float(number))
+    }
+
+    fn serialize_char(self, value: char) -> Result<(), Error> {
+        self.token(Token::Text(value.encode_utf8(&mut [0; 4])))
+    }
+
+    fn serialize_str(self, text: &str) -> Result<(), Error> {
+        self.token(Token::Text(text))
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<(), Error> {
+        self.token(Token::Bytes(bytes))
+    }
+
+    fn serialize_none(self) -> Result<(), Error> {
+        self.token(Token::Null)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        let start = self.out.len();
+        value.serialize(&mut *self)?;
+        if self.out[start..] == [NULL] {
+            return Err(Error::new("Some(None) or Some(()) would be read as None; use an enum"));
+        }
+        Ok(())
+    }
+
+    fn serialize_unit(self) -> Result<(), Error> {
+        self.token(Token::Null)
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result<(), Error> {
+        self.token(Token::Null)
+    }
+
+    fn serialize_unit_variant(self, _: &str, _: u32, variant: &str) -> Result<(), Error> {
+        self.token(Token::Text(variant))
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> Result<(), Error> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result<(), Error> {
+        self.variant(variant)?;
+        value.serialize(&mut *self).map_err(|error| error.within(&variant))?;
+        self.depth -= 1;
+        Ok(())
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Container<'a>, Error> {
+        self.open(None, Token::Array)
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Container<'a>, Error> {
+        self.open(None, Token::Array)
+    }
+
+    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Container<'a>, Error> {
+        self.open(None, Token::Array)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Container<'a>, Error> {
+        self.open(Some(variant), Token::Array)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Container<'a>, Error> {
+        self.open(None, Token::Map)
+    }
+
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Container<'a>, Error> {
+        self.open(None, Token::Map)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Container<'a>, Error> {
+        self.open(Some(variant), Token::Map)
+    }
+}
+
+macro_rules! containers {
+    ($($trait:ident :: $method:ident ($($name:ident)?) => $add:ident),*) => {$(
+        impl ser::$trait for Container<'_> {
+            type Ok = ();
+            type Error = Error;
+
+            fn $method<T: Serialize + ?Sized>(
+                &mut self,
+                $($name: &'static str,)?
+                value: &T,
+            ) -> Result<(), Error> {
+                self.$add($($name,)? value)
+            }
+
+            fn end(self) -> Result<(), Error> {
+                self.close()
+            }
+        }
+    )*};
+}
+
+containers!(
+    SerializeSeq::serialize_element() => element,
+    SerializeTuple::serialize_element() => element,
+    SerializeTupleStruct::serialize_field() => element,
+    SerializeTupleVariant::serialize_field() => element,
+    SerializeStruct::serialize_field(name) => field,
+    SerializeStructVariant::serialize_field(name) => field
+);
+
+impl ser::SerializeMap for Container<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        let start = self.writer.out.len();
+        key.serialize(&mut *self.writer)?;
+        self.keys.push(start..self.writer.out.len());
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        self.element(value)
+    }
+
+    fn end(self) -> Result<(), Error> {
+        self.close()
+    }
+}

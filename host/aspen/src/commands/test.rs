@@ -1,0 +1,135 @@
+//! `aspen test`: builds a function, and runs the tests of its project against the component.
+//!
+//! The language's own test runner runs the tests; the SDK's harness sends each call to a
+//! [`TestEngine`] in this process. Guarantees exit code 0 only if the runner succeeds.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{io, thread};
+
+use aspen_functions::STACK_BYTES;
+use clap::Args;
+use tokio::process::Command;
+
+use super::build::{self, Build};
+use super::serving::stop_signal;
+use crate::failure::Failure;
+use crate::print::say;
+use crate::test_engine::{TestCall, TestEngine};
+
+/// `aspen test`
+#[derive(Debug, Args)]
+pub struct Test {
+    /// The function's directory.
+    #[arg(default_value = ".")]
+    pub dir: PathBuf,
+    /// List every call with its fuel, before the summary for each function.
+    #[arg(long)]
+    pub calls: bool,
+    /// Cargo's directory for the component, as in `aspen build`.
+    #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]
+    pub target_dir: Option<PathBuf>,
+    /// Arguments for the test runner (cargo test, unittest or node --test), such as a filter.
+    #[arg(last = true)]
+    pub args: Vec<OsString>,
+}
+
+/// A file that identifies the language of a project, its test runner, and the runner's arguments.
+const RUNNERS: [(&str, &str, &[&str]); 3] = [
+    ("aspen_guest/build.py", ".venv/bin/python", &["-m", "unittest"]),
+    ("aspen-guest/build.mjs", "node", &["aspen-guest/test.mjs"]),
+    ("Cargo.toml", "cargo", &["test"]),
+];
+
+/// Builds the project and runs its tests.
+pub async fn run(options: &Test) -> Result<(), Failure> {
+    let Test { dir, calls, target_dir, args } = options;
+    let mut runner = runner(dir)?;
+    let component = build::component(&Build {
+        dir: dir.clone(),
+        output: None,
+        target_dir: target_dir.clone(),
+    })?;
+    let engine = TestEngine::new(&component.into());
+    let engine = Arc::new(engine.map_err(|error| failed("compile the component", &error))?);
+    let stop = stop_signal();
+    // Only this user can enter the directory, and so reach the socket.
+    let private = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
+    let private = private.map_err(|error| failed("create a temporary directory", &error))?;
+    let socket = private.path().join("engine");
+    listen(&socket, engine.clone()).map_err(|error| failed("listen for the tests", &error))?;
+    runner.args(args).env("ASPEN_TEST_SOCKET", &socket).kill_on_drop(true);
+    let status = tokio::select! {
+        biased;
+        () = stop => return Err(Failure::Refused { message: "interrupted".into() }),
+        status = runner.status() => status.map_err(|error| failed("start the tests", &error))?,
+    };
+    say(&report(&engine.calls(), *calls))?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(Failure::Refused { message: format!("the tests failed ({status})") })
+    }
+}
+
+fn runner(dir: &Path) -> Result<Command, Failure> {
+    let Some((_, program, args)) = RUNNERS.iter().find(|(file, ..)| dir.join(file).is_file())
+    else {
+        let message = format!("{} is not a project: `aspen new NAME` makes one", dir.display());
+        return Err(Failure::Refused { message });
+    };
+    let dir = dir.canonicalize().map_err(|error| failed("open the project", &error))?;
+    let mut runner =
+        Command::new(if program.contains('/') { dir.join(program) } else { program.into() });
+    runner.args(*args).current_dir(dir);
+    Ok(runner)
+}
+
+/// Serves each connection on its own thread, until the process exits.
+fn listen(socket: &Path, engine: Arc<TestEngine>) -> io::Result<()> {
+    let listener = UnixListener::bind(socket)?;
+    let accept = move || {
+        // After an error the socket closes, so the harness fails instead of waiting.
+        for stream in listener.incoming().map_while(Result::ok) {
+            let engine = engine.clone();
+            let serve = move || engine.serve(&stream);
+            if let Err(error) = thread::Builder::new().stack_size(STACK_BYTES).spawn(serve) {
+                tracing::error!(%error, "cannot start a thread for a test");
+            }
+        }
+    };
+    thread::Builder::new().spawn(accept).map(drop)
+}
+
+/// Returns the fuel of each function, preceded by that of each call if `lists_calls`.
+fn report(calls: &[TestCall], lists_calls: bool) -> String {
+    if calls.is_empty() {
+        return "no test called the component".into();
+    }
+    let shown = |fuel: Option<u64>, none: &str| fuel.map_or(none.into(), |fuel| fuel.to_string());
+    let mut lines = vec![];
+    let mut functions = BTreeMap::<&str, Vec<Option<u64>>>::new();
+    for TestCall { function, args, fuel } in calls {
+        functions.entry(function).or_default().push(*fuel);
+        if lists_calls {
+            lines.push(format!("{:>10}  {function}({args})", shown(*fuel, "fault")));
+        }
+    }
+    let width = functions.keys().map(|name| name.len()).fold("function".len(), usize::max);
+    lines.push(format!("{:width$}  calls  faults   min fuel   max fuel", "function"));
+    for (name, fuels) in functions {
+        let (calls, faults) = (fuels.len(), fuels.iter().filter(|fuel| fuel.is_none()).count());
+        let used = || fuels.iter().flatten().copied();
+        let (min, max) = (shown(used().min(), "-"), shown(used().max(), "-"));
+        lines.push(format!("{name:width$}  {calls:5}  {faults:6}  {min:>9}  {max:>9}"));
+    }
+    lines.join("\n")
+}
+
+fn failed(action: &str, error: &dyn std::fmt::Display) -> Failure {
+    Failure::Refused { message: format!("cannot {action}: {error}") }
+}
