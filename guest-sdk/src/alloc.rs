@@ -24,8 +24,6 @@ unsafe extern "C" {
 struct Bump {
     /// First free address; 0 before the first allocation.
     next: Cell<usize>,
-    /// End of the memory that the instance has.
-    end: Cell<usize>,
 }
 
 // SAFETY: threads are not part of the WebAssembly that Aspen accepts, so nothing is ever shared.
@@ -46,47 +44,27 @@ fn class(size: usize) -> (usize, usize) {
     ((shift as usize - 3) * 8 + steps, steps << shift)
 }
 
-impl Bump {
-    /// Makes `..end` usable. Returns true if the host gave the memory.
-    fn reach(&self, end: usize) -> bool {
-        if end <= self.end.get() {
-            return true;
-        }
-        let pages = (end - self.end.get()).div_ceil(PAGE_BYTES);
-        if wasm32::memory_grow::<0>(pages) == usize::MAX {
-            return false;
-        }
-        self.end.set(self.end.get() + pages * PAGE_BYTES);
-        true
-    }
-
-    fn is_last(&self, at: *mut u8, layout: &Layout) -> bool {
-        at as usize + class(layout.size()).1 == self.next.get()
-    }
+/// Makes `..end` usable. Returns true if the host gave the memory. Asking for the size costs less fuel than a load.
+fn reach(end: usize) -> bool {
+    let (has, needs) = (wasm32::memory_size::<0>(), end.div_ceil(PAGE_BYTES));
+    needs <= has || wasm32::memory_grow::<0>(needs - has) != usize::MAX
 }
 
-// SAFETY: every block lies between `__heap_base` and the end of memory, begins at or above the end
-// of the block before it (`next` only sinks to the start of the last block when that one is freed),
-// and is aligned as asked. A block has the whole size of its class, and is on a free list only after it was freed.
-unsafe impl GlobalAlloc for Bump {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+impl Bump {
+    /// Returns the first free address with this alignment.
+    fn aligned(&self, align: usize) -> usize {
         if self.next.get() == 0 {
             self.next.set(&raw const __heap_base as usize);
-            self.end.set(wasm32::memory_size::<0>() * PAGE_BYTES);
         }
-        let (class, size) = class(layout.size());
-        if self.next.get() > REUSE_FROM {
-            let free = FREE.0[class].get();
-            if free != 0 && free & (layout.align() - 1) == 0 {
-                // SAFETY: `dealloc` stored an address at the start of this block.
-                FREE.0[class].set(unsafe { (free as *const usize).read_unaligned() });
-                return free as *mut u8;
-            }
-        }
-        let start = self.next.get().checked_next_multiple_of(layout.align());
-        let block = start.and_then(|start| Some((start, start.checked_add(size)?)));
-        match block {
-            Some((start, end)) if self.reach(end) => {
+        // The host limits memory to far less than 2 GiB, and an alignment is at most that.
+        let mask = align.wrapping_sub(1);
+        self.next.get().wrapping_add(mask) & !mask
+    }
+
+    /// Makes the last block start at `start` and have `size` bytes. Returns null if memory is exhausted.
+    fn place(&self, start: usize, size: usize) -> *mut u8 {
+        match start.checked_add(size) {
+            Some(end) if reach(end) => {
                 self.next.set(end);
                 start as *mut u8
             }
@@ -94,28 +72,69 @@ unsafe impl GlobalAlloc for Bump {
         }
     }
 
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        if self.is_last(at, &layout) {
+    /// Allocates beyond [`REUSE_FROM`]: from a free list, or else at `start`.
+    #[cold]
+    #[inline(never)]
+    fn alloc_reusable(&self, start: usize, layout: Layout) -> *mut u8 {
+        let (class, size) = class(layout.size());
+        let free = FREE.0[class].get();
+        if free == 0 || !free.is_multiple_of(layout.align()) {
+            return self.place(start, size);
+        }
+        // SAFETY: `free_reusable` stored an address at the start of this block.
+        FREE.0[class].set(unsafe { (free as *const usize).read_unaligned() });
+        free as *mut u8
+    }
+
+    /// # Safety
+    /// The block came from [`Bump::alloc_reusable`] with the class of `size`, and is no longer in use.
+    #[cold]
+    #[inline(never)]
+    unsafe fn free_reusable(&self, at: *mut u8, size: usize) {
+        let (class, size) = class(size);
+        if at as usize + size == self.next.get() {
             self.next.set(at as usize);
-        } else if at as usize >= REUSE_FROM {
-            let next_free = FREE.0[class(layout.size()).0].replace(at as usize);
-            // SAFETY: the block is no longer in use, and has at least 8 bytes.
-            unsafe { at.cast::<usize>().write_unaligned(next_free) };
+        } else {
+            // SAFETY: a class has at least 8 bytes.
+            unsafe { at.cast::<usize>().write_unaligned(FREE.0[class].replace(at as usize)) };
+        }
+    }
+}
+
+// SAFETY: every block lies between `__heap_base` and the end of memory, and is aligned as asked. A new block
+// begins at or above the end of the block before it: `next` only sinks to the start of the last block when that one
+// is freed. A block at or beyond `REUSE_FROM` has the whole size of its class, and is on a free list only while it is
+// free.
+unsafe impl GlobalAlloc for Bump {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let start = self.aligned(layout.align());
+        if start < REUSE_FROM {
+            self.place(start, layout.size())
+        } else {
+            self.alloc_reusable(start, layout)
+        }
+    }
+
+    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
+        if at as usize >= REUSE_FROM {
+            // SAFETY: the caller gives up a block of this layout.
+            unsafe { self.free_reusable(at, layout.size()) };
+        } else if (at as usize).wrapping_add(layout.size()) == self.next.get() {
+            self.next.set(at as usize);
         }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        let end = (at as usize).checked_add(class(size).1);
-        if let Some(end) = end.filter(|_| self.is_last(at, &layout)) {
-            if self.reach(end) {
-                self.next.set(end);
-                return at;
-            }
-            return core::ptr::null_mut();
+        let is_reusable = at as usize >= REUSE_FROM;
+        let (old, new) = if is_reusable {
+            (class(layout.size()).1, class(size).1)
+        } else {
+            (layout.size(), size)
+        };
+        if (at as usize).wrapping_add(old) == self.next.get() {
+            return self.place(at as usize, new);
         }
-        if class(size).0 == class(layout.size()).0
-            || (size <= layout.size() && (at as usize) < REUSE_FROM)
-        {
+        if new == old || (new < old && !is_reusable) {
             return at;
         }
         // SAFETY: the caller promises that `size`, rounded up to the alignment, fits an isize, and
@@ -124,7 +143,9 @@ unsafe impl GlobalAlloc for Bump {
             let to = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
             if !to.is_null() {
                 core::ptr::copy_nonoverlapping(at, to, layout.size().min(size));
-                self.dealloc(at, layout);
+                if is_reusable {
+                    self.free_reusable(at, layout.size());
+                }
             }
             to
         }
@@ -134,4 +155,4 @@ unsafe impl GlobalAlloc for Bump {
 static FREE: FreeLists = FreeLists([const { Cell::new(0) }; CLASSES]);
 
 #[global_allocator]
-static BUMP: Bump = Bump { next: Cell::new(0), end: Cell::new(0) };
+static BUMP: Bump = Bump { next: Cell::new(0) };

@@ -153,7 +153,7 @@ mod tests {
         let mut cents =
             |begin: &str| shard.call(|| Purchases::totals_of_all(begin.into())).unwrap().cents;
         assert_eq!(["", "07", "0759", "9"].map(&mut cents), [5_954, 4_954, 2_954, 0]);
-        let mut shard = Harness::new().with("{9}/total", "x");
+        let mut shard = Harness::new().across().with("{9}/total", "x");
         let error = shard.call(|| Purchases::totals_of_all("".into())).unwrap_err();
         assert_eq!(error, "{9}/total holds no totals");
     }
