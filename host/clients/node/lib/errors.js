@@ -99,7 +99,8 @@ export function toError(error) {
   // An argument of another type, in the words of Node-API.
   const isArgument = /^(InvalidArg|.*Expected)$/.test(error?.code);
   if (isArgument) return new TypeError(error.message, { cause: error });
-  if (!(error instanceof Error) || !error.message.startsWith('{')) return error;
+  // Not `instanceof Error`: under Jest, the Rust half throws errors of another realm.
+  if (typeof error?.message !== 'string' || !error.message.startsWith('{')) return error;
   const { name, message, keys, log } = JSON.parse(error.message);
   if (name === 'Conflict') return new Conflict(message, keys.map((/** @type {number[]} */ key) => Buffer.from(key)));
   if (name === 'FunctionFault') return new FunctionFault(message, log);

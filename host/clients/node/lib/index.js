@@ -13,10 +13,12 @@
  * @module
  */
 import { setMaxListeners } from 'node:events';
-import { readFileSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
+import { types } from 'node:util';
 
+import { binary, bytes, checkNoMore, checkOptions, limitOf, pathOf, startOf, wrong } from './arguments.js';
 import { Closed, FunctionError, NotFound, Refused, toError } from './errors.js';
 import { camel, decodeResult, encodeArguments } from './values.js';
 
@@ -39,12 +41,12 @@ function load() {
 /**
  * Bytes; a string stands for its UTF-8.
  *
- * @typedef {string | Uint8Array} Text
+ * @typedef {string | Uint8Array | ArrayBuffer} Text
  */
 
 /**
  * @typedef {object} Waiting
- * @property {AbortSignal} [signal] Ends the wait. What was sent may still be applied.
+ * @property {AbortSignal | null | undefined} [signal] Stops the operation. What was sent may still be applied.
  */
 
 /**
@@ -100,23 +102,9 @@ function load() {
  */
 
 /**
- * Returns the bytes of a key or a value.
- *
- * @param {Text} text
- */
-function bytes(text) {
-  if (typeof text === 'string') {
-    if (!text.isWellFormed()) throw new TypeError('half of a surrogate pair has no UTF-8');
-    return Buffer.from(text);
-  }
-  if (text instanceof Uint8Array) return Buffer.from(text.buffer, text.byteOffset, text.byteLength);
-  throw new TypeError(`expected string or Uint8Array, not ${text === null ? 'null' : typeof text}`);
-}
-
-/**
  * Runs an operation of the Rust half.
  *
- * @param {AbortSignal | undefined} signal
+ * @param {AbortSignal | null | undefined} signal
  * @param {(abort: any) => Promise<any>} work
  * @returns {Promise<any>}
  */
@@ -124,7 +112,7 @@ async function run(signal, work) {
   signal?.throwIfAborted();
   // One signal may end any number of operations.
   if (signal) setMaxListeners(0, signal);
-  const abort = signal && new native.Abort();
+  const abort = signal ? new native.Abort() : undefined;
   const stop = () => abort.abort();
   signal?.addEventListener('abort', stop);
   try {
@@ -140,7 +128,7 @@ async function run(signal, work) {
  * Waits for `work`, or until the signal ends the wait.
  *
  * @template T
- * @param {AbortSignal | undefined} signal
+ * @param {AbortSignal | null | undefined} signal
  * @param {Promise<T>} work
  * @returns {Promise<T>}
  */
@@ -148,6 +136,7 @@ async function unlessAborted(signal, work) {
   if (!signal) return work;
   const done = new AbortController();
   const aborted = new Promise((_, reject) => {
+    if (signal.aborted) reject(signal.reason);
     signal.addEventListener('abort', () => reject(signal.reason), { signal: done.signal });
   });
   try {
@@ -157,22 +146,44 @@ async function unlessAborted(signal, work) {
   }
 }
 
+/**
+ * Closes a scan or a watch of the Rust half when the signal aborts, even if nobody is waiting for it.
+ *
+ * @param {AbortSignal | null | undefined} signal
+ * @param {any} stream
+ * @returns {() => void} Closes the stream now.
+ */
+function closeOnAbort(signal, stream) {
+  // A long-lived signal must not keep an abandoned stream from being collected.
+  const weak = new WeakRef(stream);
+  const close = () => {
+    signal?.removeEventListener('abort', close);
+    weak.deref()?.close();
+  };
+  if (signal?.aborted) close();
+  else signal?.addEventListener('abort', close);
+  return close;
+}
+
 /** Finds the text of a ticket: itself, a file, or a folder with a file `ticket`. @param {string} ticket */
 function read(ticket) {
-  if (ticket.startsWith('aspen1')) return ticket;
+  // A directory may be called `aspen1` too.
+  if (ticket.trimStart().startsWith('aspen1') && !existsSync(ticket)) return ticket;
   return readFileSync(statSync(ticket).isDirectory() ? join(ticket, 'ticket') : ticket, 'utf8');
 }
 
 /**
  * Connects to a cluster.
  *
- * @param {string} [ticket] The folder of `aspen dev` or of a node, a ticket's file, or its text.
+ * @param {string | URL} [ticket] The folder of `aspen dev` or of a node, a ticket's file, or its text.
  * @param {Waiting & { timeoutMs?: number }} [options] `timeoutMs`: the time that an operation may take with all its repeats,
  *   30,000 if none is given.
+ * @param {[]} extra
  * @returns {Promise<Client>}
  */
-export async function connect(ticket = '.aspen', { timeoutMs, signal } = {}) {
-  const text = read(ticket);
+export async function connect(ticket = '.aspen', options = {}, ...extra) {
+  const { timeoutMs, signal } = checkOptions('connect', options, ['timeoutMs', 'signal'], extra);
+  const text = read(pathOf(ticket, 'ticket'));
   return new Client(await run(signal, (abort) => native.connect(text, timeoutMs, abort)));
 }
 
@@ -181,22 +192,25 @@ export async function connect(ticket = '.aspen', { timeoutMs, signal } = {}) {
  *
  * Writes are durable in the folder, which one process at a time can open. Close the client before you open the folder again.
  *
- * @param {string} folder
+ * @param {string | URL} folder
  * @param {Waiting & { shards?: number }} [options] `shards`, from 1 to 256, are for a store that is created: each writes and runs
  *   functions on a thread of its own. 1 if none are given.
+ * @param {[]} extra
  * @returns {Promise<Client>}
  */
-export async function open(folder, { shards = 1, signal } = {}) {
-  if (typeof folder !== 'string') throw new TypeError('the folder of a store is a string');
+export async function open(folder, options = {}, ...extra) {
+  const { shards = 1, signal } = checkOptions('open', options, ['shards', 'signal'], extra);
+  const path = pathOf(folder, 'folder');
   if (!(Number.isInteger(shards) && shards >= 1 && shards <= 256)) throw new RangeError(`a store has 1 to 256 shards, not ${shards}`);
-  return new Client(await run(signal, (abort) => native.open(folder, shards, abort)));
+  return new Client(await run(signal, (abort) => native.open(path, shards, abort)));
 }
 
 /**
  * A client of a cluster, or of a store in this process.
  *
  * Keys and values are bytes; a string stands for its UTF-8. Every operation ends within the client's time limit, in a result or
- * an error, and a write is applied once, however often it has to be sent.
+ * an error, and a write is applied once, however often it has to be sent. An unknown option, an option of another type and an
+ * extra argument are a `TypeError`.
  */
 export class Client {
   /** @type {any} */
@@ -228,9 +242,11 @@ export class Client {
    *
    * @param {Text} key
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<Record | undefined>}
    */
-  async get(key, { signal } = {}) {
+  async get(key, options = {}, ...extra) {
+    const { signal } = checkOptions('get', options, ['signal'], extra);
     return (await run(signal, (abort) => this.#inner.get(bytes(key), abort))) ?? undefined;
   }
 
@@ -240,9 +256,11 @@ export class Client {
    * @param {Text} key
    * @param {Text} value
    * @param {Waiting & { ttlMs?: number, lease?: string }} [options]
+   * @param {[]} extra
    * @returns {Promise<Written>}
    */
-  put(key, value, { ttlMs, lease, signal } = {}) {
+  async put(key, value, options = {}, ...extra) {
+    const { ttlMs, lease, signal } = checkOptions('put', options, ['ttlMs', 'lease', 'signal'], extra);
     return run(signal, (abort) => this.#inner.put(bytes(key), bytes(value), ttlMs, lease, abort));
   }
 
@@ -251,9 +269,11 @@ export class Client {
    *
    * @param {Text} key
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<boolean>}
    */
-  delete(key, { signal } = {}) {
+  async delete(key, options = {}, ...extra) {
+    const { signal } = checkOptions('delete', options, ['signal'], extra);
     return run(signal, (abort) => this.#inner.delete(bytes(key), abort));
   }
 
@@ -262,42 +282,57 @@ export class Client {
    *
    * @param {Text} prefix
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<number>}
    */
-  deletePrefix(prefix, { signal } = {}) {
+  async deletePrefix(prefix, options = {}, ...extra) {
+    const { signal } = checkOptions('deletePrefix', options, ['signal'], extra);
     return run(signal, (abort) => this.#inner.deletePrefix(bytes(prefix), abort));
   }
 
   /**
-   * Gives the keys that begin with `prefix`, in order; at most `limit`, all if 0.
+   * Gives the keys that begin with `prefix`, in order; at most `limit`, all if 0 or `Infinity`.
    *
    * @param {Text} [prefix]
    * @param {Waiting & { limit?: number, reverse?: boolean, keysOnly?: boolean, oneMoment?: boolean }} [options] `oneMoment`: the
    *   whole scan is of one moment on all shards.
+   * @param {[]} extra
    * @returns {AsyncGenerator<Item, void, void>}
    */
-  async *scan(prefix = '', { limit = 0, reverse = false, keysOnly = false, oneMoment = false, signal } = {}) {
-    if (!(limit >= 0 && limit < 2 ** 32)) throw new RangeError(`${limit} is no limit`);
-    const how = { limit, reverse, keysOnly, oneMoment };
+  async *scan(prefix = '', options = {}, ...extra) {
+    const { limit = 0, reverse = false, keysOnly = false, oneMoment = false, signal } =
+      checkOptions('scan', options, ['limit', 'reverse', 'keysOnly', 'oneMoment', 'signal'], extra);
+    const how = { limit: limitOf(limit), reverse, keysOnly, oneMoment };
     const scan = await run(signal, (abort) => this.#inner.scan(bytes(prefix), how, abort));
-    for (;;) {
-      const page = await run(signal, (abort) => scan.nextPage(abort));
-      if (page === null) return;
-      yield* page;
+    const close = closeOnAbort(signal, scan);
+    try {
+      for (;;) {
+        const page = await run(signal, (abort) => scan.nextPage(abort));
+        signal?.throwIfAborted();
+        if (page === null) return;
+        for (const item of page) {
+          yield item;
+          signal?.throwIfAborted();
+        }
+      }
+    } finally {
+      close();
     }
   }
 
   /**
-   * Watches the keys that begin with `prefix`: gives every change as it is committed, for ever, without a gap or a repeat.
+   * Watches the keys that begin with `prefix`: gives every change as it is committed, without a gap or a repeat.
    *
    * @param {Text} [prefix]
-   * @param {Waiting & { start?: string | number, before?: boolean }} [options] `start`: `'start'` for all changes that are kept,
-   *   milliseconds since 1970, or the token of a change set; without it changes from now on. `before`: give the records before
-   *   the changes too.
+   * @param {Waiting & { start?: string | number | Date, before?: boolean }} [options] `start`: `'start'` for all changes that are kept,
+   *   a `Date`, milliseconds since 1970, or the token of a change set of this prefix; without it changes from now on.
+   *   `before`: give the records before the changes too. `signal` also closes the watch.
+   * @param {[]} extra
    * @returns {Promise<Watch>}
    */
-  async watch(prefix = '', { start, before = false, signal } = {}) {
-    const place = start === undefined ? undefined : String(start);
+  async watch(prefix = '', options = {}, ...extra) {
+    const { start, before = false, signal } = checkOptions('watch', options, ['start', 'before', 'signal'], extra);
+    const place = startOf(start);
     const watch = await run(signal, (abort) => this.#inner.watch(bytes(prefix), place, before, abort));
     return new Watch(watch, signal);
   }
@@ -306,8 +341,12 @@ export class Client {
    * Begins a transaction in one chain.
    *
    * `await client.transaction().read('stock', seen).write('stock', '6').commit()` writes if `stock` is as it was `seen`.
+   * For a transaction as a function, see {@link Client.transact}.
+   *
+   * @param {[]} extra
    */
-  transaction() {
+  transaction(...extra) {
+    checkNoMore('transaction', extra);
     return new Chain(this.#inner.transaction());
   }
 
@@ -320,9 +359,13 @@ export class Client {
    * @template T
    * @param {(transaction: Transaction) => Promise<T>} work
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<T>}
    */
-  async transact(work, { signal } = {}) {
+  async transact(work, options = {}, ...extra) {
+    const { signal } = checkOptions('transact', options, ['signal'], extra);
+    // The body of a generator would not run, and the transaction would commit without its writes.
+    if (typeof work !== 'function' || types.isGeneratorFunction(work)) wrong(work, 'an async function', 'work');
     const attempts = this.#inner.attempts();
     for (;;) {
       const inner = await run(signal, (abort) => attempts.begin(abort));
@@ -348,9 +391,11 @@ export class Client {
    *
    * @template {Functions} F
    * @param {string} name
+   * @param {[]} extra
    * @returns {Component<F>}
    */
-  component(name) {
+  component(name, ...extra) {
+    checkNoMore('component', extra);
     return new Component(this, name);
   }
 
@@ -362,9 +407,11 @@ export class Client {
    * @param {string} name
    * @param {readonly unknown[]} args
    * @param {Waiting & { key: Text, across?: boolean }} options `across`: the function may touch keys of any shard.
+   * @param {[]} extra
    * @returns {Promise<any>}
    */
-  call(component, name, args, { key, across = false, signal }) {
+  async call(component, name, args, options, ...extra) {
+    const { key, across = false, signal } = checkOptions('call', options, ['key', 'across', 'signal'], extra);
     return this.#call(component, name, args, { key, kind: across ? 'across' : 'call' }, signal);
   }
 
@@ -375,9 +422,11 @@ export class Client {
    * @param {string} name
    * @param {readonly unknown[]} args
    * @param {Waiting & { key: Text, maxAgeMs?: number }} options `maxAgeMs`: any replica may answer whose state is not older.
+   * @param {[]} extra
    * @returns {Promise<any>}
    */
-  query(component, name, args, { key, maxAgeMs, signal }) {
+  async query(component, name, args, options, ...extra) {
+    const { key, maxAgeMs, signal } = checkOptions('query', options, ['key', 'maxAgeMs', 'signal'], extra);
     return this.#call(component, name, args, { key, kind: 'query', maxAgeMs }, signal);
   }
 
@@ -388,9 +437,11 @@ export class Client {
    * @param {string} name
    * @param {readonly unknown[]} args
    * @param {Waiting & { key: Text }} options
+   * @param {[]} extra
    * @returns {Promise<DryRun>}
    */
-  dryRun(component, name, args, { key, signal }) {
+  async dryRun(component, name, args, options, ...extra) {
+    const { key, signal } = checkOptions('dryRun', options, ['key', 'signal'], extra);
     return this.#call(component, name, args, { key, kind: 'dry-run' }, signal);
   }
 
@@ -399,14 +450,15 @@ export class Client {
    * @param {string} name
    * @param {readonly unknown[]} args
    * @param {{ key: Text, kind: string, maxAgeMs?: number | undefined }} how
-   * @param {AbortSignal | undefined} signal
+   * @param {AbortSignal | null | undefined} signal
    */
   async #call(component, name, args, { key, kind, maxAgeMs }, signal) {
+    const target = bytes(key ?? wrong(key, 'string or Uint8Array', 'key'));
     const is = (/** @type {{ name: string }} */ it) => it.name === name || camel(it.name) === name;
     if (!this.#functions.get(component)?.some(is)) await this.functions(component, { signal });
     const signature = this.#functions.get(component)?.find(is);
     if (signature === undefined) throw new NotFound(`${component} has no function ${name}`);
-    const what = { component, function: signature.name, key: bytes(key), args: encodeArguments(signature, args) };
+    const what = { component, function: signature.name, key: target, args: encodeArguments(signature, args) };
     const called = run(signal, (abort) => this.#inner.call({ ...what, kind, maxAgeMs }, abort));
     const { isError, value, did } = await called.catch((error) => {
       // The name may mean another component by now, with other types.
@@ -424,9 +476,11 @@ export class Client {
    *
    * @param {string} component
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<string[]>}
    */
-  async functions(component, { signal } = {}) {
+  async functions(component, options = {}, ...extra) {
+    const { signal } = checkOptions('functions', options, ['signal'], extra);
     const { texts, signatures } = await run(signal, (abort) => this.#inner.describe(component, abort));
     this.#functions.set(component, JSON.parse(signatures));
     return texts;
@@ -436,12 +490,15 @@ export class Client {
    * Uploads a component, lets `name` point to it, and returns its hash.
    *
    * @param {string} name
-   * @param {Uint8Array} component
+   * @param {Uint8Array | ArrayBuffer} component
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<string>}
    */
-  async upload(name, component, { signal } = {}) {
-    const hash = await run(signal, (abort) => this.#inner.upload(name, bytes(component), abort));
+  async upload(name, component, options = {}, ...extra) {
+    const { signal } = checkOptions('upload', options, ['signal'], extra);
+    const code = binary(component) ?? wrong(component, 'Uint8Array', 'component');
+    const hash = await run(signal, (abort) => this.#inner.upload(name, code, abort));
     this.#functions.delete(name);
     return hash;
   }
@@ -452,9 +509,11 @@ export class Client {
    * @param {Text} key
    * @param {number} ttlMs
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<string>}
    */
-  grantLease(key, ttlMs, { signal } = {}) {
+  async grantLease(key, ttlMs, options = {}, ...extra) {
+    const { signal } = checkOptions('grantLease', options, ['signal'], extra);
     return run(signal, (abort) => this.#inner.grantLease(bytes(key), ttlMs, abort));
   }
 
@@ -463,9 +522,11 @@ export class Client {
    *
    * @param {string} lease
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<void>}
    */
-  keepAlive(lease, { signal } = {}) {
+  async keepAlive(lease, options = {}, ...extra) {
+    const { signal } = checkOptions('keepAlive', options, ['signal'], extra);
     return run(signal, (abort) => this.#inner.keepAlive(lease, abort));
   }
 
@@ -474,9 +535,11 @@ export class Client {
    *
    * @param {string} lease
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<number>}
    */
-  revokeLease(lease, { signal } = {}) {
+  async revokeLease(lease, options = {}, ...extra) {
+    const { signal } = checkOptions('revokeLease', options, ['signal'], extra);
     return run(signal, (abort) => this.#inner.revokeLease(lease, abort));
   }
 }
@@ -514,10 +577,11 @@ export class Component {
    * @param {N} name
    * @param {Parameters<F[N]>} args
    * @param {Waiting & { key: Text, across?: boolean }} options
+   * @param {[]} extra
    * @returns {Promise<ReturnType<F[N]>>}
    */
-  call(name, args, options) {
-    return this.#client.call(this.#name, name, args, options);
+  call(name, args, options, ...extra) {
+    return this.#client.call(this.#name, name, args, options, ...extra);
   }
 
   /**
@@ -527,15 +591,18 @@ export class Component {
    * @param {N} name
    * @param {Parameters<F[N]>} args
    * @param {Waiting & { key: Text, maxAgeMs?: number }} options
+   * @param {[]} extra
    * @returns {Promise<ReturnType<F[N]>>}
    */
-  query(name, args, options) {
-    return this.#client.query(this.#name, name, args, options);
+  query(name, args, options, ...extra) {
+    return this.#client.query(this.#name, name, args, options, ...extra);
   }
 }
 
 /**
- * The changes of keys as they are committed, for ever: no gap and no repeat.
+ * The changes of keys as they are committed, until the watch is closed: no gap and no repeat.
+ *
+ * Leaving `for await` closes the watch, and so do its signal and garbage collection.
  *
  * @implements {AsyncIterableIterator<ChangeSet, void, void>}
  */
@@ -543,17 +610,19 @@ export class Watch {
   /** @type {any} */
   #inner;
   #signal;
-  #ended = new AbortController();
+  #close;
+  #isClosed = false;
 
   /**
    * Use {@link Client.watch}.
    *
    * @param {unknown} inner
-   * @param {AbortSignal} [signal]
+   * @param {AbortSignal | null} [signal]
    */
   constructor(inner, signal) {
     this.#inner = inner;
     this.#signal = signal;
+    this.#close = closeOnAbort(signal, inner);
   }
 
   [Symbol.asyncIterator]() {
@@ -566,24 +635,30 @@ export class Watch {
    * @returns {Promise<IteratorResult<ChangeSet, void>>}
    */
   async next() {
-    const ended = this.#ended.signal;
-    const signal = this.#signal ? AbortSignal.any([this.#signal, ended]) : ended;
-    try {
-      return { done: false, value: await run(signal, (abort) => this.#inner.nextSet(abort)) };
-    } catch (error) {
-      if (ended.aborted) return { done: true, value: undefined };
-      throw error;
-    }
+    const value = await run(undefined, () => this.#inner.nextSet());
+    if (!this.#isClosed) this.#signal?.throwIfAborted();
+    return value === null ? { done: true, value: undefined } : { done: false, value };
   }
 
   /**
-   * Ends the watch, and a wait for its next change set.
+   * Closes the watch when `for await` is left.
    *
    * @returns {Promise<IteratorResult<ChangeSet, void>>}
    */
   async return() {
-    this.#ended.abort();
+    await this.close();
     return { done: true, value: undefined };
+  }
+
+  /** Stops the watch and ends its iteration, even one that is waiting. @returns {Promise<void>} */
+  async close() {
+    this.#isClosed = true;
+    this.#close();
+  }
+
+  /** Closes the watch at the end of `await using`. */
+  [Symbol.asyncDispose]() {
+    return this.close();
   }
 }
 
@@ -606,8 +681,10 @@ export class Chain {
    *
    * @param {Text} key
    * @param {Record | number | undefined} expected
+   * @param {[]} extra
    */
-  read(key, expected) {
+  read(key, expected, ...extra) {
+    checkNoMore('read', extra);
     const number = typeof expected === 'object' ? expected?.modRevision : expected;
     if (expected !== undefined && !(Number.isSafeInteger(number) && Number(number) >= 0)) {
       throw new TypeError('expected a record, a version or undefined');
@@ -622,8 +699,10 @@ export class Chain {
    * @param {Text} key
    * @param {Text} value
    * @param {{ ttlMs?: number, lease?: string }} [options]
+   * @param {[]} extra
    */
-  write(key, value, { ttlMs, lease } = {}) {
+  write(key, value, options = {}, ...extra) {
+    const { ttlMs, lease } = checkOptions('write', options, ['ttlMs', 'lease'], extra);
     return this.#add(() => this.#inner.write(bytes(key), bytes(value), ttlMs, lease));
   }
 
@@ -631,8 +710,10 @@ export class Chain {
    * Removes a key, if it exists.
    *
    * @param {Text} key
+   * @param {[]} extra
    */
-  delete(key) {
+  delete(key, ...extra) {
+    checkNoMore('delete', extra);
     return this.#add(() => this.#inner.delete(bytes(key)));
   }
 
@@ -650,9 +731,11 @@ export class Chain {
    * Does all writes if all expectations hold, and returns the revision; else nothing, and throws a `Conflict`.
    *
    * @param {Waiting} [options]
+   * @param {[]} extra
    * @returns {Promise<number>}
    */
-  commit({ signal } = {}) {
+  async commit(options = {}, ...extra) {
+    const { signal } = checkOptions('commit', options, ['signal'], extra);
     return run(signal, (abort) => this.#inner.commit(abort));
   }
 }
@@ -661,14 +744,14 @@ export class Chain {
 export class Transaction {
   /** @type {any} */
   #inner;
-  /** @type {AbortSignal | undefined} */
+  /** @type {AbortSignal | null | undefined} */
   #signal;
 
   /**
    * Use {@link Client.transact}.
    *
    * @param {unknown} inner
-   * @param {AbortSignal} [signal]
+   * @param {AbortSignal | null} [signal]
    */
   constructor(inner, signal) {
     this.#inner = inner;
@@ -688,21 +771,25 @@ export class Transaction {
    * Returns the value of a key as the transaction sees it.
    *
    * @param {Text} key
+   * @param {[]} extra
    * @returns {Promise<Buffer | undefined>}
    */
-  async get(key) {
+  async get(key, ...extra) {
+    checkNoMore('get', extra);
     return (await run(this.#signal, (abort) => this.#inner.get(bytes(key), abort))) ?? undefined;
   }
 
   /**
-   * Returns the keys that begin with `prefix`, with their values; at most `limit`, all if 0.
+   * Returns the keys that begin with `prefix`, with their values; at most `limit`, all if 0 or `Infinity`.
    *
    * @param {Text} [prefix]
    * @param {number} [limit]
+   * @param {[]} extra
    * @returns {Promise<{ key: Buffer, value: Buffer }[]>}
    */
-  scan(prefix = '', limit = 0) {
-    return run(this.#signal, (abort) => this.#inner.scan(bytes(prefix), limit, abort));
+  async scan(prefix = '', limit = 0, ...extra) {
+    checkNoMore('scan', extra);
+    return run(this.#signal, (abort) => this.#inner.scan(bytes(prefix), limitOf(limit), abort));
   }
 
   /**
@@ -710,8 +797,10 @@ export class Transaction {
    *
    * @param {Text} key
    * @param {Text} value
+   * @param {[]} extra
    */
-  set(key, value) {
+  set(key, value, ...extra) {
+    checkNoMore('set', extra);
     this.#inner.set(bytes(key), bytes(value));
   }
 
@@ -719,8 +808,10 @@ export class Transaction {
    * Removes a key when the transaction commits.
    *
    * @param {Text} key
+   * @param {[]} extra
    */
-  delete(key) {
+  delete(key, ...extra) {
+    checkNoMore('delete', extra);
     this.#inner.delete(bytes(key));
   }
 }

@@ -6,6 +6,7 @@
  *
  * @module
  */
+import { binary, isObject, wrong } from './arguments.js';
 
 /**
  * A type as Rust's serde writes it: `"U8"`, `{ "List": "U8" }`.
@@ -85,16 +86,6 @@ function inside(place, work) {
     if (error instanceof Error) error.message = `${place}: ${error.message}`;
     throw error;
   }
-}
-
-/**
- * @param {unknown} value
- * @param {string} wanted
- * @returns {never}
- */
-function wrong(value, wanted) {
-  const found = value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
-  throw new TypeError(`expected ${wanted}, not ${found}`);
 }
 
 class Writer {
@@ -234,9 +225,8 @@ function writeInteger(out, type, value) {
 
 /** @param {Writer} out @param {unknown} value */
 function writeBytes(out, value) {
-  if (!(value instanceof Uint8Array)) return wrong(value, 'Uint8Array');
   out.byte(14);
-  out.bytes(value);
+  out.bytes(binary(value) ?? wrong(value, 'Uint8Array'));
 }
 
 /** @param {Writer} out @param {number} tag @param {unknown} value @param {(at: number) => Type} of */
@@ -256,7 +246,7 @@ function field(object, name) {
 
 /** @param {Writer} out @param {Field[]} fields @param {unknown} value */
 function writeRecord(out, fields, value) {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) return wrong(value, 'an object');
+  if (!isObject(value)) return wrong(value, 'an object');
   const names = camels(fields.map(({ name }) => name));
   const unknown = Object.keys(value).find((name) => !names.includes(name));
   if (unknown !== undefined) throw new TypeError(`there is no field ${unknown}`);
@@ -279,8 +269,11 @@ function writePayload(out, type, value, name) {
 
 /** @param {unknown} value @returns {{ tag: string, val: unknown }} */
 function tagged(value) {
-  const { tag, val } = /** @type {any} */ (value ?? {});
-  return typeof tag === 'string' ? { tag, val } : wrong(value, "{ tag: 'case', val: value }");
+  const { tag, val, ...others } = /** @type {any} */ (value ?? {});
+  if (typeof tag !== 'string') return wrong(value, "{ tag: 'case', val: value }");
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) throw new TypeError(`there is no field ${unknown}: a case has tag and val`);
+  return { tag, val };
 }
 
 /** @param {Writer} out @param {[string, Type | null][]} cases @param {unknown} value */
@@ -304,6 +297,7 @@ function writeOption(out, type, value) {
   // An absent value inside of it would be the outer absence.
   const { tag, val } = tagged(value ?? { tag: 'none' });
   if (tag !== 'some' && tag !== 'none') throw new TypeError(`there is no case ${tag}`);
+  if (tag === 'none' && val !== undefined) throw new TypeError('case none has no value');
   out.byte(Number(tag === 'some'));
   if (tag === 'some') write(out, type, val);
 }
@@ -319,9 +313,8 @@ function writeResult(out, [ok, err], value) {
 
 /** @param {Writer} out @param {string[]} flags @param {unknown} value */
 function writeFlags(out, flags, value) {
-  if (typeof value !== 'object' || value === null) return wrong(value, 'an object');
   const names = camels(flags);
-  if (Symbol.iterator in value) return wrong(value, 'an object with a boolean for each flag');
+  if (!isObject(value) || Symbol.iterator in value) return wrong(value, 'an object with a boolean for each flag');
   for (const [name, is] of Object.entries(value)) {
     if (!names.includes(name)) throw new TypeError(`there is no flag ${name}`);
     if (typeof is !== 'boolean' && is !== undefined) return wrong(is, `a boolean for the flag ${name}`);

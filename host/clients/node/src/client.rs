@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use aspen_bindings::{CallKind, Connection, Failure, Ran, lease, watch_from};
-use aspen_client::{Expiry, KeyRange, ScanOptions, WatchOptions, after};
+use aspen_bindings::{CallKind, Connection, Failure, Ran, Stream, lease, watch_from};
+use aspen_client::{Expiry, KeyRange, ScanOptions, after};
 use aspen_core::val::{decode_vals, encode_vals};
 use napi::bindgen_prelude::{Buffer, Env, PromiseRaw};
 use napi_derive::napi;
+use tokio_real::runtime::Handle;
 use tokio_real::sync::Mutex;
 
 use crate::records::{JsDryRun, JsRecord, Written, dry_run, record};
@@ -47,6 +48,12 @@ pub fn open<'env>(
         abort,
         async move { Ok(Client(Arc::new(Connection::open(folder.into(), shards).await?))) },
     )
+}
+
+/// Counts the background tasks of this library. The tests use it to detect leaked operations.
+#[napi]
+pub fn running_tasks(env: &Env) -> PromiseOf<'_, i64> {
+    run(env, None, async { Ok(Handle::current().metrics().num_alive_tasks() as i64) })
 }
 
 /// How a scan goes through its keys.
@@ -172,13 +179,13 @@ impl Client {
         how: ScanHow,
         abort: Option<&Abort>,
     ) -> PromiseOf<'env, Scan> {
-        let (client, range) = (self.0.client(), KeyRange::prefix(prefix.to_vec()));
+        let (connection, prefix) = (self.0.clone(), prefix.to_vec());
         let ScanHow { limit, reverse, keys_only, one_moment } = how;
         let limit = limit as usize;
         let options =
             ScanOptions { limit, reverse, keys_only, one_moment, ..ScanOptions::default() };
         run(env, abort, async move {
-            Ok(Scan(Arc::new(Mutex::new(client.scan_stream(range, options).await?))))
+            Ok(Scan(Arc::new(Stream::scan(connection, prefix, options).await?)))
         })
     }
 
@@ -191,11 +198,10 @@ impl Client {
         before: bool,
         abort: Option<&Abort>,
     ) -> PromiseOf<'env, Watch> {
-        let (client, range) = (self.0.client(), KeyRange::prefix(prefix.to_vec()));
+        let (connection, prefix) = (self.0.clone(), prefix.to_vec());
         run(env, abort, async move {
             let from = watch_from(start.as_deref())?;
-            let options = WatchOptions { from, before, ..WatchOptions::default() };
-            Ok(Watch(Arc::new(Mutex::new(client.watch(range, options).await?))))
+            Ok(Watch(Arc::new(Stream::watch(connection, prefix, from, before).await?)))
         })
     }
 

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use aspen_bindings::Stream;
 use napi::bindgen_prelude::{Env, PromiseRaw};
 use napi_derive::napi;
-use tokio_real::sync::Mutex;
 
 use crate::records::{JsChangeSet, JsItem, change_set, items};
 use crate::run::{Abort, run};
 
 /// A scan under way.
 #[napi]
-pub struct Scan(pub(crate) Arc<Mutex<aspen_client::Scan>>);
+pub struct Scan(pub(crate) Arc<Stream<aspen_client::Scan>>);
 
 #[napi]
 impl Scan {
@@ -23,31 +23,45 @@ impl Scan {
         abort: Option<&Abort>,
     ) -> napi::Result<PromiseRaw<'env, Option<Vec<JsItem>>>> {
         let scan = self.0.clone();
-        run(env, abort, async move {
-            let page = scan.lock().await.next_page().await?;
-            Ok(page.map(|page| items(&page)))
-        })
+        run(env, abort, async move { Ok(scan.next_page().await?.map(|page| items(&page))) })
+    }
+
+    /// Ends the scan and releases its view.
+    #[napi]
+    pub fn close(&self) {
+        self.0.close();
     }
 }
 
 /// A watch under way.
 #[napi]
-pub struct Watch(pub(crate) Arc<Mutex<aspen_client::Watch>>);
+pub struct Watch(pub(crate) Arc<Stream<aspen_client::Watch>>);
 
 #[napi]
 impl Watch {
-    /// Gives the next change set.
+    /// Gives the next change set; null once the watch is closed.
     #[napi]
     pub fn next_set<'env>(
         &self,
         env: &'env Env,
         abort: Option<&Abort>,
-    ) -> napi::Result<PromiseRaw<'env, JsChangeSet>> {
+    ) -> napi::Result<PromiseRaw<'env, Option<JsChangeSet>>> {
         let watch = self.0.clone();
         run(env, abort, async move {
-            let mut watch = watch.lock().await;
-            let set = watch.next().await?;
-            Ok(change_set(&set, watch.token().to_string()))
+            Ok(watch.next_set().await?.map(|(set, token)| change_set(&set, token)))
         })
+    }
+
+    /// Ends the watch and a pending wait.
+    #[napi]
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
+/// A terminated worker thread finalizes its objects but does not cancel their pending waits.
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.0.close();
     }
 }

@@ -3,8 +3,12 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { pathToFileURL } from 'node:url';
+import { runInNewContext } from 'node:vm';
 import { Worker } from 'node:worker_threads';
 
 import * as aspen from 'aspen';
@@ -71,6 +75,91 @@ test('wrong arguments are told, and nothing is sent', async () => {
   await refused(client.keepAlive('seven'), aspen.InvalidRequest, 'no lease');
   await refused(client.scan('', { limit: -1 }).next(), RangeError);
   assert.equal(await client.get('k'), undefined);
+});
+
+test('every method refuses an unknown option and an extra argument', async () => {
+  const any = /** @type {any} */ (client);
+  const key = 'unknown';
+  /** @type {[object, (...options: unknown[]) => unknown][]} */
+  const methods = [
+    [{}, (...options) => any.put(key, 'v', ...options)],
+    [{}, (...options) => any.get(key, ...options)],
+    [{}, (...options) => any.delete(key, ...options)],
+    [{}, (...options) => any.deletePrefix(key, ...options)],
+    [{}, (...options) => any.scan(key, ...options).next()],
+    [{}, (...options) => any.watch(key, ...options)],
+    [{}, (...options) => any.transact(async () => {}, ...options)],
+    [{}, (...options) => any.transaction().write(key, 'v', ...options)],
+    [{}, (...options) => any.transaction().write(key, 'v').commit(...options)],
+    [{}, (...options) => any.functions('echo', ...options)],
+    [{}, (...options) => any.upload(key, Buffer.of(), ...options)],
+    [{}, (...options) => any.grantLease(key, 1000, ...options)],
+    [{}, (...options) => any.keepAlive('0:1', ...options)],
+    [{}, (...options) => any.revokeLease('0:1', ...options)],
+    [{}, (...options) => Reflect.apply(aspen.connect, null, ['aspen1', ...options])],
+    [{}, (...options) => Reflect.apply(aspen.open, null, ['', ...options])],
+    [{ key }, (...options) => any.call('echo', 'raw', [Buffer.of()], ...options)],
+    [{ key }, (...options) => any.query('echo', 'raw', [Buffer.of()], ...options)],
+    [{ key }, (...options) => any.dryRun('echo', 'raw', [Buffer.of()], ...options)],
+    [{ key }, (...options) => any.component('echo').call('raw', [Buffer.of()], ...options)],
+    [{ key }, (...options) => any.component('echo').query('raw', [Buffer.of()], ...options)],
+  ];
+  for (const [required, method] of methods) {
+    const use = async (/** @type {unknown[]} */ ...options) => method(...options);
+    await refused(use({ ...required, ttl: 1 }), TypeError, 'has no option ttl');
+    await refused(use(required, {}), TypeError, 'more arguments');
+    for (const options of [60, 'text', null, [], new Map(), new AbortController().signal]) {
+      await refused(use(options), TypeError, 'expected an object with the options');
+    }
+  }
+  /** @type {((transaction: any) => unknown)[]} */
+  const withoutOptions = [
+    (t) => t.set(key, 'v', { ttlMs: 1 }),
+    (t) => t.get(key, {}),
+    (t) => t.delete(key, {}),
+    (t) => t.scan(key, 1, { reverse: true }),
+    () => any.transaction(async () => {}),
+    () => any.transaction().read(key, 1, {}),
+    () => any.transaction().delete(key, {}),
+    () => any.component('echo', {}),
+  ];
+  for (const use of withoutOptions) await refused(client.transact(async (t) => use(t)), TypeError, 'more arguments');
+  assert.equal(await client.get(key), undefined);
+});
+
+test('a value that would be misread is refused', async () => {
+  const any = /** @type {any} */ (client);
+  await refused(any.call('echo', 'raw', [Buffer.of()], { key: 'k', across: 'no' }), TypeError, 'across: expected boolean');
+  await refused(any.call('echo', 'raw', [Buffer.of()], {}), TypeError, 'key: expected string');
+  await refused(any.put('k', 'v', { ttlMs: null }), TypeError, 'ttlMs: expected number, not null');
+  await refused(any.get('k', { signal: new AbortController() }), TypeError, 'signal: expected AbortSignal');
+  for (const limit of [0.5, -1, NaN, 2 ** 32]) {
+    await refused(client.scan('k', { limit }).next(), RangeError, 'limit is');
+    await refused(client.transact((t) => t.scan('k', limit)), RangeError, 'limit is');
+  }
+  await refused(any.watch('k', { start: ['start'] }), TypeError, 'start: expected');
+  await refused(client.watch('k', { start: new Date(NaN) }), RangeError, 'start is NaN');
+  await refused(any.upload('k', 'bank.wasm'), TypeError, 'expected Uint8Array, not string');
+  await refused(any.transact(async function* () {}), TypeError, 'expected an async function');
+  await refused(aspen.connect(TICKET, { timeoutMs: 0 }), aspen.InvalidRequest, 'must be positive');
+  await refused(echo('nested', { tag: 'some', value: ['a'] }), TypeError, 'there is no field value');
+  await refused(echo('nested', { tag: 'none', val: ['a'] }), TypeError, 'case none has no value');
+  await refused(echo('rights', Promise.resolve({ read: true })), TypeError, 'not Promise');
+});
+
+test('standard types and undefined options are accepted', async () => {
+  const foreign = runInNewContext('Uint8Array.of(97)');
+  await client.put('usual/a', foreign, { ttlMs: undefined, lease: undefined, signal: null });
+  await client.put('usual/b', Uint8Array.of(98).buffer, undefined);
+  const found = [];
+  for await (const { record } of client.scan('usual/', { limit: Infinity })) found.push(String(record.value));
+  assert.deepEqual(found, ['a', 'b']);
+  assert.deepEqual(await echo('raw', foreign), Buffer.from('a'));
+  const other = await aspen.connect(pathToFileURL(TICKET));
+  const { value } = await (await other.watch('usual/a', { start: new Date(Date.now() - 3_600_000) })).next();
+  assert.equal(String(value?.changes[0]?.key), 'usual/a');
+  await refused(other.watch('usual/b', { start: value?.token }), aspen.InvalidRequest, 'another prefix');
+  await other.close();
 });
 
 test('a closed client says so, at once', async () => {
@@ -206,6 +295,75 @@ test('a watch that is ended ends its wait', async () => {
   const next = watch.next();
   await watch.return();
   assert.deepEqual([await next, await watch.next()], Array(2).fill({ done: true, value: undefined }));
+});
+
+const WATCHES = 100;
+
+/**
+ * Checks that `stop` ends the watches that `start` opens. An open watch has a background task for each shard.
+ *
+ * @template T
+ * @param {() => Promise<T>} start
+ * @param {(started: T) => Promise<unknown>} stop
+ */
+async function assertWatchesStop(start, stop) {
+  const { runningTasks } = createRequire(import.meta.url)('../lib/aspen.node');
+  const idle = await runningTasks();
+  const started = await start();
+  assert.ok((await runningTasks()) > idle + WATCHES);
+  await stop(started);
+  // Shorter than the 30 s after which a node answers an idle watch, which also ends its task.
+  const deadline = Date.now() + 25_000;
+  while ((await runningTasks()) > idle + WATCHES / 2) {
+    assert.ok(Date.now() < deadline, 'the watches are still polling');
+    await sleep(10);
+  }
+  // Used after the wait, so that garbage collection is not what stopped the watches.
+  return started;
+}
+
+test('a watch that is closed, left or aborted stops polling', async () => {
+  const end = new AbortController();
+  const start = () => Promise.all(Array.from({ length: WATCHES }, () => client.watch('quiet/', { signal: end.signal })));
+  await assertWatchesStop(start, (all) => Promise.all(all.map((watch) => watch.return())));
+  await assertWatchesStop(start, (all) => Promise.all(all.map((watch) => watch[Symbol.asyncDispose]())));
+  const aborted = await assertWatchesStop(start, async () => end.abort());
+  for (const watch of aborted) await assert.rejects(watch.next(), { name: 'AbortError' });
+});
+
+test('the watches of a terminated worker stop polling', async () => {
+  const text = `
+    import('aspen').then(async ({ connect }) => {
+      const client = await connect(process.env.ASPEN_CONNECT);
+      const all = await Promise.all(Array.from({ length: ${WATCHES} }, () => client.watch('quiet/')));
+      all.forEach((watch) => watch.next());
+      require('node:worker_threads').parentPort.postMessage('waiting');
+    });`;
+  const start = async () => {
+    const worker = new Worker(text, { eval: true });
+    await new Promise((done, fail) => worker.once('message', done).once('error', fail));
+    return worker;
+  };
+  await assertWatchesStop(start, (worker) => worker.terminate());
+});
+
+test('a scan that is left or aborted stops and releases its view', async () => {
+  await Promise.all(Array.from({ length: 12 }, (_, number) => client.put(`views/${number}`, Buffer.alloc(500_000))));
+  // A shard holds 16 views at a time.
+  for (let count = 0; count < 20; count += 1) {
+    for await (const _ of client.scan('views/', { oneMoment: true })) break;
+  }
+  const end = new AbortController();
+  const scan = client.scan('views/', { keysOnly: true, signal: end.signal });
+  await scan.next();
+  end.abort();
+  await assert.rejects(scan.next(), { name: 'AbortError' });
+});
+
+test('a signal that is aborted by the function of a transaction ends it', async () => {
+  const end = new AbortController();
+  const work = client.transact(() => new Promise(() => end.abort()), { signal: end.signal });
+  await assert.rejects(work, { name: 'AbortError' });
 });
 
 test('a transaction that is over takes no write', async () => {

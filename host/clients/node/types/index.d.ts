@@ -1,12 +1,13 @@
 /**
  * Connects to a cluster.
  *
- * @param {string} [ticket] The folder of `aspen dev` or of a node, a ticket's file, or its text.
+ * @param {string | URL} [ticket] The folder of `aspen dev` or of a node, a ticket's file, or its text.
  * @param {Waiting & { timeoutMs?: number }} [options] `timeoutMs`: the time that an operation may take with all its repeats,
  *   30,000 if none is given.
+ * @param {[]} extra
  * @returns {Promise<Client>}
  */
-export function connect(ticket?: string, { timeoutMs, signal }?: Waiting & {
+export function connect(ticket?: string | URL, options?: Waiting & {
     timeoutMs?: number;
 }): Promise<Client>;
 /**
@@ -14,19 +15,21 @@ export function connect(ticket?: string, { timeoutMs, signal }?: Waiting & {
  *
  * Writes are durable in the folder, which one process at a time can open. Close the client before you open the folder again.
  *
- * @param {string} folder
+ * @param {string | URL} folder
  * @param {Waiting & { shards?: number }} [options] `shards`, from 1 to 256, are for a store that is created: each writes and runs
  *   functions on a thread of its own. 1 if none are given.
+ * @param {[]} extra
  * @returns {Promise<Client>}
  */
-export function open(folder: string, { shards, signal }?: Waiting & {
+export function open(folder: string | URL, options?: Waiting & {
     shards?: number;
 }): Promise<Client>;
 /**
  * A client of a cluster, or of a store in this process.
  *
  * Keys and values are bytes; a string stands for its UTF-8. Every operation ends within the client's time limit, in a result or
- * an error, and a write is applied once, however often it has to be sent.
+ * an error, and a write is applied once, however often it has to be sent. An unknown option, an option of another type and an
+ * extra argument are a `TypeError`.
  */
 export class Client {
     /**
@@ -42,18 +45,20 @@ export class Client {
      *
      * @param {Text} key
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<Record | undefined>}
      */
-    get(key: Text, { signal }?: Waiting): Promise<Record | undefined>;
+    get(key: Text, options?: Waiting): Promise<Record | undefined>;
     /**
      * Writes a key; for `ttlMs` milliseconds, or as long as a lease, if one is given.
      *
      * @param {Text} key
      * @param {Text} value
      * @param {Waiting & { ttlMs?: number, lease?: string }} [options]
+     * @param {[]} extra
      * @returns {Promise<Written>}
      */
-    put(key: Text, value: Text, { ttlMs, lease, signal }?: Waiting & {
+    put(key: Text, value: Text, options?: Waiting & {
         ttlMs?: number;
         lease?: string;
     }): Promise<Written>;
@@ -62,48 +67,55 @@ export class Client {
      *
      * @param {Text} key
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<boolean>}
      */
-    delete(key: Text, { signal }?: Waiting): Promise<boolean>;
+    delete(key: Text, options?: Waiting): Promise<boolean>;
     /**
      * Removes all keys that begin with `prefix`, in steps, and returns their number.
      *
      * @param {Text} prefix
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<number>}
      */
-    deletePrefix(prefix: Text, { signal }?: Waiting): Promise<number>;
+    deletePrefix(prefix: Text, options?: Waiting): Promise<number>;
     /**
-     * Gives the keys that begin with `prefix`, in order; at most `limit`, all if 0.
+     * Gives the keys that begin with `prefix`, in order; at most `limit`, all if 0 or `Infinity`.
      *
      * @param {Text} [prefix]
      * @param {Waiting & { limit?: number, reverse?: boolean, keysOnly?: boolean, oneMoment?: boolean }} [options] `oneMoment`: the
      *   whole scan is of one moment on all shards.
+     * @param {[]} extra
      * @returns {AsyncGenerator<Item, void, void>}
      */
-    scan(prefix?: Text, { limit, reverse, keysOnly, oneMoment, signal }?: Waiting & {
+    scan(prefix?: Text, options?: Waiting & {
         limit?: number;
         reverse?: boolean;
         keysOnly?: boolean;
         oneMoment?: boolean;
     }): AsyncGenerator<Item, void, void>;
     /**
-     * Watches the keys that begin with `prefix`: gives every change as it is committed, for ever, without a gap or a repeat.
+     * Watches the keys that begin with `prefix`: gives every change as it is committed, without a gap or a repeat.
      *
      * @param {Text} [prefix]
-     * @param {Waiting & { start?: string | number, before?: boolean }} [options] `start`: `'start'` for all changes that are kept,
-     *   milliseconds since 1970, or the token of a change set; without it changes from now on. `before`: give the records before
-     *   the changes too.
+     * @param {Waiting & { start?: string | number | Date, before?: boolean }} [options] `start`: `'start'` for all changes that are kept,
+     *   a `Date`, milliseconds since 1970, or the token of a change set of this prefix; without it changes from now on.
+     *   `before`: give the records before the changes too. `signal` also closes the watch.
+     * @param {[]} extra
      * @returns {Promise<Watch>}
      */
-    watch(prefix?: Text, { start, before, signal }?: Waiting & {
-        start?: string | number;
+    watch(prefix?: Text, options?: Waiting & {
+        start?: string | number | Date;
         before?: boolean;
     }): Promise<Watch>;
     /**
      * Begins a transaction in one chain.
      *
      * `await client.transaction().read('stock', seen).write('stock', '6').commit()` writes if `stock` is as it was `seen`.
+     * For a transaction as a function, see {@link Client.transact}.
+     *
+     * @param {[]} extra
      */
     transaction(): Chain;
     /**
@@ -115,14 +127,16 @@ export class Client {
      * @template T
      * @param {(transaction: Transaction) => Promise<T>} work
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<T>}
      */
-    transact<T>(work: (transaction: Transaction) => Promise<T>, { signal }?: Waiting): Promise<T>;
+    transact<T>(work: (transaction: Transaction) => Promise<T>, options?: Waiting): Promise<T>;
     /**
      * Returns a component whose functions have types: `aspen client-gen --lang typescript` writes them.
      *
      * @template {Functions} F
      * @param {string} name
+     * @param {[]} extra
      * @returns {Component<F>}
      */
     component<F extends Functions>(name: string): Component<F>;
@@ -134,9 +148,10 @@ export class Client {
      * @param {string} name
      * @param {readonly unknown[]} args
      * @param {Waiting & { key: Text, across?: boolean }} options `across`: the function may touch keys of any shard.
+     * @param {[]} extra
      * @returns {Promise<any>}
      */
-    call(component: string, name: string, args: readonly unknown[], { key, across, signal }: Waiting & {
+    call(component: string, name: string, args: readonly unknown[], options: Waiting & {
         key: Text;
         across?: boolean;
     }): Promise<any>;
@@ -147,9 +162,10 @@ export class Client {
      * @param {string} name
      * @param {readonly unknown[]} args
      * @param {Waiting & { key: Text, maxAgeMs?: number }} options `maxAgeMs`: any replica may answer whose state is not older.
+     * @param {[]} extra
      * @returns {Promise<any>}
      */
-    query(component: string, name: string, args: readonly unknown[], { key, maxAgeMs, signal }: Waiting & {
+    query(component: string, name: string, args: readonly unknown[], options: Waiting & {
         key: Text;
         maxAgeMs?: number;
     }): Promise<any>;
@@ -160,9 +176,10 @@ export class Client {
      * @param {string} name
      * @param {readonly unknown[]} args
      * @param {Waiting & { key: Text }} options
+     * @param {[]} extra
      * @returns {Promise<DryRun>}
      */
-    dryRun(component: string, name: string, args: readonly unknown[], { key, signal }: Waiting & {
+    dryRun(component: string, name: string, args: readonly unknown[], options: Waiting & {
         key: Text;
     }): Promise<DryRun>;
     /**
@@ -170,43 +187,48 @@ export class Client {
      *
      * @param {string} component
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<string[]>}
      */
-    functions(component: string, { signal }?: Waiting): Promise<string[]>;
+    functions(component: string, options?: Waiting): Promise<string[]>;
     /**
      * Uploads a component, lets `name` point to it, and returns its hash.
      *
      * @param {string} name
-     * @param {Uint8Array} component
+     * @param {Uint8Array | ArrayBuffer} component
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<string>}
      */
-    upload(name: string, component: Uint8Array, { signal }?: Waiting): Promise<string>;
+    upload(name: string, component: Uint8Array | ArrayBuffer, options?: Waiting): Promise<string>;
     /**
      * Grants a lease of `ttlMs` milliseconds for keys of the shard of `key`, and returns its name, such as `7:2`.
      *
      * @param {Text} key
      * @param {number} ttlMs
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<string>}
      */
-    grantLease(key: Text, ttlMs: number, { signal }?: Waiting): Promise<string>;
+    grantLease(key: Text, ttlMs: number, options?: Waiting): Promise<string>;
     /**
      * Lets a lease run its whole time again.
      *
      * @param {string} lease
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<void>}
      */
-    keepAlive(lease: string, { signal }?: Waiting): Promise<void>;
+    keepAlive(lease: string, options?: Waiting): Promise<void>;
     /**
      * Ends a lease, removes its keys, and returns their number.
      *
      * @param {string} lease
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<number>}
      */
-    revokeLease(lease: string, { signal }?: Waiting): Promise<number>;
+    revokeLease(lease: string, options?: Waiting): Promise<number>;
     /** Closes the client at the end of `await using`. */
     [Symbol.asyncDispose](): Promise<void>;
     #private;
@@ -236,6 +258,7 @@ export class Component<F extends Functions> {
      * @param {N} name
      * @param {Parameters<F[N]>} args
      * @param {Waiting & { key: Text, across?: boolean }} options
+     * @param {[]} extra
      * @returns {Promise<ReturnType<F[N]>>}
      */
     call<N extends keyof F & string>(name: N, args: Parameters<F[N]>, options: Waiting & {
@@ -249,6 +272,7 @@ export class Component<F extends Functions> {
      * @param {N} name
      * @param {Parameters<F[N]>} args
      * @param {Waiting & { key: Text, maxAgeMs?: number }} options
+     * @param {[]} extra
      * @returns {Promise<ReturnType<F[N]>>}
      */
     query<N extends keyof F & string>(name: N, args: Parameters<F[N]>, options: Waiting & {
@@ -258,7 +282,9 @@ export class Component<F extends Functions> {
     #private;
 }
 /**
- * The changes of keys as they are committed, for ever: no gap and no repeat.
+ * The changes of keys as they are committed, until the watch is closed: no gap and no repeat.
+ *
+ * Leaving `for await` closes the watch, and so do its signal and garbage collection.
  *
  * @implements {AsyncIterableIterator<ChangeSet, void, void>}
  */
@@ -267,9 +293,9 @@ export class Watch implements AsyncIterableIterator<ChangeSet, void, void> {
      * Use {@link Client.watch}.
      *
      * @param {unknown} inner
-     * @param {AbortSignal} [signal]
+     * @param {AbortSignal | null} [signal]
      */
-    constructor(inner: unknown, signal?: AbortSignal);
+    constructor(inner: unknown, signal?: AbortSignal | null);
     /**
      * Waits for the next change set.
      *
@@ -277,12 +303,16 @@ export class Watch implements AsyncIterableIterator<ChangeSet, void, void> {
      */
     next(): Promise<IteratorResult<ChangeSet, void>>;
     /**
-     * Ends the watch, and a wait for its next change set.
+     * Closes the watch when `for await` is left.
      *
      * @returns {Promise<IteratorResult<ChangeSet, void>>}
      */
     return(): Promise<IteratorResult<ChangeSet, void>>;
+    /** Stops the watch and ends its iteration, even one that is waiting. @returns {Promise<void>} */
+    close(): Promise<void>;
     [Symbol.asyncIterator](): this;
+    /** Closes the watch at the end of `await using`. */
+    [Symbol.asyncDispose](): Promise<void>;
     #private;
 }
 /** A transaction in one chain: expectations and writes, which {@link Chain.commit} sends as one step. */
@@ -298,6 +328,7 @@ export class Chain {
      *
      * @param {Text} key
      * @param {Record | number | undefined} expected
+     * @param {[]} extra
      */
     read(key: Text, expected: Record | number | undefined): this;
     /**
@@ -306,8 +337,9 @@ export class Chain {
      * @param {Text} key
      * @param {Text} value
      * @param {{ ttlMs?: number, lease?: string }} [options]
+     * @param {[]} extra
      */
-    write(key: Text, value: Text, { ttlMs, lease }?: {
+    write(key: Text, value: Text, options?: {
         ttlMs?: number;
         lease?: string;
     }): this;
@@ -315,15 +347,17 @@ export class Chain {
      * Removes a key, if it exists.
      *
      * @param {Text} key
+     * @param {[]} extra
      */
     delete(key: Text): this;
     /**
      * Does all writes if all expectations hold, and returns the revision; else nothing, and throws a `Conflict`.
      *
      * @param {Waiting} [options]
+     * @param {[]} extra
      * @returns {Promise<number>}
      */
-    commit({ signal }?: Waiting): Promise<number>;
+    commit(options?: Waiting): Promise<number>;
     #private;
 }
 /** One attempt at a transaction: reads that see one view of each shard, and writes that wait for the commit. */
@@ -332,23 +366,25 @@ export class Transaction {
      * Use {@link Client.transact}.
      *
      * @param {unknown} inner
-     * @param {AbortSignal} [signal]
+     * @param {AbortSignal | null} [signal]
      */
-    constructor(inner: unknown, signal?: AbortSignal);
+    constructor(inner: unknown, signal?: AbortSignal | null);
     /** Lets everything that comes later fail. @internal */
     end(): void;
     /**
      * Returns the value of a key as the transaction sees it.
      *
      * @param {Text} key
+     * @param {[]} extra
      * @returns {Promise<Buffer | undefined>}
      */
     get(key: Text): Promise<Buffer | undefined>;
     /**
-     * Returns the keys that begin with `prefix`, with their values; at most `limit`, all if 0.
+     * Returns the keys that begin with `prefix`, with their values; at most `limit`, all if 0 or `Infinity`.
      *
      * @param {Text} [prefix]
      * @param {number} [limit]
+     * @param {[]} extra
      * @returns {Promise<{ key: Buffer, value: Buffer }[]>}
      */
     scan(prefix?: Text, limit?: number): Promise<{
@@ -360,12 +396,14 @@ export class Transaction {
      *
      * @param {Text} key
      * @param {Text} value
+     * @param {[]} extra
      */
     set(key: Text, value: Text): void;
     /**
      * Removes a key when the transaction commits.
      *
      * @param {Text} key
+     * @param {[]} extra
      */
     delete(key: Text): void;
     #private;
@@ -373,12 +411,12 @@ export class Transaction {
 /**
  * Bytes; a string stands for its UTF-8.
  */
-export type Text = string | Uint8Array;
+export type Text = string | Uint8Array | ArrayBuffer;
 export type Waiting = {
     /**
-     * Ends the wait. What was sent may still be applied.
+     * Stops the operation. What was sent may still be applied.
      */
-    signal?: AbortSignal | undefined;
+    signal?: AbortSignal | null | undefined;
 };
 /**
  * A value with its numbers.

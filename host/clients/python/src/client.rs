@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use aspen_bindings::{CallKind, Connection, Ran, lease};
+use aspen_bindings::{CallKind, Connection, Ran, Stream, lease, watch_from};
 use aspen_client::{Expiry, KeyRange, Manifest, ScanOptions, after};
 use aspen_core::function::{FunctionSignature, Type};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyString, PyTuple};
+use pyo3::types::{PyBytes, PyTuple};
 
 use crate::failure::Failure;
 use crate::records::{bytes_of, dry_run, make, record};
 use crate::run::{Answer, EventLoop, ProcessLocal, answer, run};
-use crate::streams::{Scan, Watch, watch_options};
+use crate::streams::{Scan, Watch};
 use crate::transaction::{Attempts, Chain};
 use crate::values::{arguments, maybe};
 
@@ -162,12 +162,12 @@ impl Client {
         flags: (bool, bool, bool),
         event_loop: Loop<'_, '_>,
     ) -> PyResult<Py<PyAny>> {
-        let (client, range) = (self.open(py)?, KeyRange::prefix(bytes_of(prefix)?));
+        let (connection, prefix) = (self.connection.get(py)?.clone(), bytes_of(prefix)?);
         let (reverse, keys_only, one_moment) = flags;
         let options =
             ScanOptions { limit, reverse, keys_only, one_moment, ..ScanOptions::default() };
         run(py, event_loop, async move {
-            let scan = client.scan_stream(range, options).await?;
+            let scan = Stream::scan(connection, prefix, options).await?;
             Ok(answer(move |py| Ok(Py::new(py, Scan::new(scan))?.into_any())))
         })
     }
@@ -180,10 +180,10 @@ impl Client {
         before: bool,
         event_loop: Loop<'_, '_>,
     ) -> PyResult<Py<PyAny>> {
-        let (client, range) = (self.open(py)?, KeyRange::prefix(bytes_of(prefix)?));
-        let options = watch_options(py, from.as_deref(), before)?;
+        let (connection, prefix) = (self.connection.get(py)?.clone(), bytes_of(prefix)?);
         run(py, event_loop, async move {
-            let watch = client.watch(range, options).await?;
+            let from = watch_from(from.as_deref())?;
+            let watch = Stream::watch(connection, prefix, from, before).await?;
             Ok(answer(move |py| Ok(Py::new(py, Watch::new(watch))?.into_any())))
         })
     }
@@ -203,9 +203,6 @@ impl Client {
         component: &Bound<'_, PyAny>,
         event_loop: Loop<'_, '_>,
     ) -> PyResult<Py<PyAny>> {
-        if component.is_instance_of::<PyString>() {
-            return Err(PyTypeError::new_err("expected bytes, not str"));
-        }
         let component = bytes_of(component)?;
         let (client, manifests) = (self.open(py)?, self.manifests.clone());
         run(py, event_loop, async move {

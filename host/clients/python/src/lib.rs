@@ -26,5 +26,6 @@ fn _aspen(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<transaction::Transaction>()?;
     module.add_function(wrap_pyfunction!(client::connect, module)?)?;
     module.add_function(wrap_pyfunction!(client::open, module)?)?;
+    module.add_function(wrap_pyfunction!(run::running_tasks, module)?)?;
     module.add_function(wrap_pyfunction!(run::end, module)?)
 }

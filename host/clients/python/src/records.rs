@@ -5,20 +5,31 @@ use aspen_client::{
 };
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
-use pyo3::types::{PyByteArray, PyBytes, PyList, PyString};
+use pyo3::types::{PyByteArray, PyBytes, PyList, PyMemoryView, PyString};
 
 /// Reads a key or a value: `str` stands for its UTF-8.
 pub fn bytes_of(object: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     if let Ok(text) = object.cast::<PyString>() {
         return Ok(text.to_str()?.as_bytes().to_vec());
     }
+    match binary(object)? {
+        Some(bytes) => Ok(bytes),
+        None => {
+            let found = object.get_type().name()?;
+            Err(PyTypeError::new_err(format!("expected bytes or str, not {found}")))
+        }
+    }
+}
+
+/// Copies a `bytes`, `bytearray` or `memoryview`; `None` for any other object.
+pub fn binary(object: &Bound<'_, PyAny>) -> PyResult<Option<Vec<u8>>> {
     if let Ok(bytes) = object.cast::<PyBytes>() {
-        return Ok(bytes.as_bytes().to_vec());
+        return Ok(Some(bytes.as_bytes().to_vec()));
     }
-    if let Ok(bytes) = object.cast::<PyByteArray>() {
-        return Ok(bytes.to_vec());
+    if object.is_instance_of::<PyMemoryView>() {
+        return binary(&object.call_method0("tobytes")?);
     }
-    Err(PyTypeError::new_err(format!("expected bytes or str, not {}", object.get_type().name()?)))
+    Ok(object.cast::<PyByteArray>().ok().map(|bytes| bytes.to_vec()))
 }
 
 /// Makes an object of a class in `aspen.types`.

@@ -2,7 +2,7 @@
 //!
 //! A future of asyncio is done on the thread of its event loop. Results that come together are handed over in one wake-up,
 //! which takes a third of the time that one wake-up for each would. Promises that a signal interrupts a wait, and that a result
-//! for a loop which is closed is dropped.
+//! for a loop which is closed is dropped. Cancelling a future of asyncio aborts its operation.
 
 use std::future::Future;
 use std::mem;
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use tokio_real::runtime::{Builder, Handle, Runtime};
+use tokio_real::task::AbortHandle;
 
 use crate::failure::Failure;
 
@@ -111,6 +112,12 @@ pub fn end(py: Python<'_>) {
     }
 }
 
+/// Counts the background tasks of this library. The tests use it to detect leaked operations.
+#[pyfunction]
+pub fn running_tasks(py: Python<'_>) -> PyResult<usize> {
+    Ok(threads(py)?.metrics().num_alive_tasks())
+}
+
 /// Runs `work`. Without an event loop: returns the result. With one: returns a future of asyncio.
 pub fn run<F>(
     py: Python<'_>,
@@ -201,7 +208,7 @@ impl EventLoop {
         let py = this.py();
         let future = this.get().event_loop.call_method0(py, "create_future")?;
         let (this, of_task) = (this.clone().unbind(), future.clone_ref(py));
-        threads.spawn(async move {
+        let task = threads.spawn(async move {
             let result = work.await;
             let is_first = {
                 let mut done = lock(&this.get().done);
@@ -213,7 +220,20 @@ impl EventLoop {
                 let _ = Python::try_attach(|py| wake(py, &this));
             }
         });
+        future.call_method1(py, "add_done_callback", (AbortTask(task.abort_handle()),))?;
         Ok(future)
+    }
+}
+
+/// The done callback of a future of asyncio: aborts the task of a future that was cancelled.
+#[pyclass(frozen, module = "aspen._aspen")]
+struct AbortTask(AbortHandle);
+
+#[pymethods]
+impl AbortTask {
+    fn __call__(&self, _future: &Bound<'_, PyAny>) {
+        // No effect on a task that has delivered its result: it has no await point left.
+        self.0.abort();
     }
 }
 

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! integers, floats   int, float: within the range of the type; a bool is no number
-//! string, char       str               list<u8>     bytes or bytearray; back: bytes
-//! list, tuple        any sequence; back: list, tuple
-//! record             dict or object with the fields; back: dict. `a-b` is written `a_b`
+//! string, char       str               list<u8>     bytes, bytearray or memoryview; back: bytes
+//! list, tuple        any ordered iterable; back: list, tuple
+//! record             mapping or object with the fields; back: dict. `a-b` is written `a_b`
 //! variant            (case, value), or the case alone if it has no value
 //! enum, flags        str, set of str
 //! option             the value or None; inside of another option: Some(value)
@@ -18,10 +18,11 @@ use aspen_core::val::Val;
 use pyo3::exceptions::{PyOverflowError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{
-    PyBool, PyByteArray, PyBytes, PyDict, PyFloat, PyInt, PyList, PySet, PyString, PyTuple,
+    PyBool, PyByteArray, PyBytes, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, PyMapping, PySet,
+    PyString, PyTuple,
 };
 
-use crate::records::make;
+use crate::records::{binary, make};
 
 type Object<'py> = Bound<'py, PyAny>;
 
@@ -99,7 +100,9 @@ fn integer<'a, 'py, T>(object: &'a Object<'py>, ty: &Type) -> PyResult<T>
 where
     T: FromPyObject<'a, 'py>,
 {
-    if object.is_instance_of::<PyBool>() || !object.is_instance_of::<PyInt>() {
+    // `__index__` marks the integers of other libraries, such as NumPy's.
+    let is_integer = object.is_instance_of::<PyInt>() || object.hasattr("__index__")?;
+    if object.is_instance_of::<PyBool>() || !is_integer {
         return wrong(object, format!("int ({ty})"));
     }
     let range = |_| PyOverflowError::new_err(format!("{} is no {ty}", object.as_any()));
@@ -107,7 +110,9 @@ where
 }
 
 fn float(object: &Object<'_>) -> PyResult<f64> {
-    let is_number = object.is_instance_of::<PyFloat>() || object.is_instance_of::<PyInt>();
+    let is_number = object.is_instance_of::<PyFloat>()
+        || object.is_instance_of::<PyInt>()
+        || object.is_instance(&object.py().import("numbers")?.getattr("Real")?)?;
     if object.is_instance_of::<PyBool>() || !is_number {
         return wrong(object, "float");
     }
@@ -133,13 +138,7 @@ fn text(object: &Object<'_>) -> PyResult<String> {
 }
 
 fn bytes(object: &Object<'_>) -> PyResult<Vec<u8>> {
-    if let Ok(bytes) = object.cast::<PyBytes>() {
-        return Ok(bytes.as_bytes().to_vec());
-    }
-    match object.cast::<PyByteArray>() {
-        Ok(bytes) => Ok(bytes.to_vec()),
-        Err(_) => wrong(object, "bytes"),
-    }
+    binary(object)?.map_or_else(|| wrong(object, "bytes"), Ok)
 }
 
 /// Reads the elements of a sequence; `count` of them if it is given.
@@ -148,8 +147,14 @@ fn each<'a>(
     of: impl Fn(usize) -> (String, &'a Type),
     count: Option<usize>,
 ) -> PyResult<Vec<Val>> {
-    // Their letters and bytes would be elements.
-    if object.is_instance_of::<PyString>() || object.is_instance_of::<PyBytes>() {
+    // Iteration would yield letters, bytes, keys without their values, or an arbitrary order.
+    if object.is_instance_of::<PyString>()
+        || object.is_instance_of::<PyBytes>()
+        || object.is_instance_of::<PyByteArray>()
+        || object.is_instance_of::<PySet>()
+        || object.is_instance_of::<PyFrozenSet>()
+        || object.cast::<PyMapping>().is_ok()
+    {
         return wrong(object, "a sequence");
     }
     let elements = object.try_iter()?.collect::<PyResult<Vec<_>>>()?;
@@ -172,22 +177,23 @@ fn python_name(name: &str) -> String {
 }
 
 fn record(object: &Object<'_>, fields: &[Field]) -> PyResult<Val> {
-    let given = object.cast::<PyDict>().ok();
-    if let Some(given) = given {
-        for key in given.keys() {
-            let key = text(&key)?;
-            if !fields.iter().any(|field| python_name(&field.name) == key) {
-                return Err(PyValueError::new_err(format!("there is no field {key}")));
-            }
+    let given = match object.cast::<PyDict>() {
+        Ok(given) => given.clone(),
+        Err(_) => {
+            let names: Vec<String> = fields.iter().map(|field| python_name(&field.name)).collect();
+            let helpers = object.py().import("aspen._arguments")?;
+            helpers.call_method1("record_fields", (object, names))?.cast_into::<PyDict>()?
+        }
+    };
+    for key in given.keys() {
+        let key = text(&key)?;
+        if !fields.iter().any(|field| python_name(&field.name) == key) {
+            return Err(PyValueError::new_err(format!("there is no field {key}")));
         }
     }
     let field = |field: &Field| {
         let name = python_name(&field.name);
-        let found = match given {
-            Some(given) => given.get_item(&name)?,
-            None => object.getattr_opt(&name)?,
-        };
-        let value = match (found, &field.ty) {
+        let value = match (given.get_item(&name)?, &field.ty) {
             (Some(found), ty) => {
                 read(&found, ty).map_err(|error| inside(&name, error, object.py()))?
             }
@@ -262,7 +268,8 @@ fn result(object: &Object<'_>, ok: Option<&Type>, err: Option<&Type>) -> PyResul
 }
 
 fn flag_set(object: &Object<'_>, flags: &[String]) -> PyResult<Val> {
-    if object.is_instance_of::<PyString>() {
+    // Iterating `{"read": False}` would set the flag.
+    if object.is_instance_of::<PyString>() || object.cast::<PyMapping>().is_ok() {
         return wrong(object, "a set of str");
     }
     let mut set = vec![];

@@ -5,19 +5,27 @@ program `aspen`.
 """
 
 import asyncio
+import contextlib
+import gc
 import math
 import os
 import pickle
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import unittest
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
+from datetime import datetime, timedelta, timezone
+from fractions import Fraction
+from pathlib import Path
+from types import MappingProxyType, SimpleNamespace
+from typing import Any, Iterator
 
 import aspen
-from aspen import Err, Ok, Some, errors
+from aspen import Err, Ok, Some, _aspen, errors
 
 from echo import AsyncEcho, Echo
 
@@ -83,6 +91,78 @@ class Keys(unittest.TestCase):
         client.close()
         self.assertRaises(errors.Closed, client.get, "a")
         self.assertRaises(errors.InvalidRequest, aspen.connect, "aspen1mfrgg")
+
+
+class Arguments(unittest.TestCase):
+    def setUp(self) -> None:
+        self.client: Any = aspen.connect(TICKET)
+        self.addCleanup(self.client.close)
+
+    def test_wrong_options_are_refused(self) -> None:
+        client, echo = self.client, Echo(self.client)
+        cases: list[tuple[type[Exception], str, Any]] = [
+            (TypeError, "ttl: expected seconds", lambda: client.put("wrong", "v", ttl=True)),
+            (TypeError, "ttl: expected seconds", lambda: client.transaction().write("wrong", "v", ttl=True)),
+            (TypeError, "ttl: expected seconds", lambda: client.grant_lease("wrong", True)),
+            (ValueError, "no time", lambda: client.put("wrong", "v", ttl=math.nan)),
+            (ValueError, "no time", lambda: client.put("wrong", "v", ttl=timedelta(seconds=-1))),
+            (TypeError, "max_age: expected", lambda: client.query("echo", "raw", b"", key="k", max_age=True)),
+            (TypeError, "across: expected bool", lambda: client.call("echo", "raw", b"", key="k", across="no")),
+            (TypeError, "not both", lambda: echo.raw(b"", key="k", across=True, query=True)),
+            (TypeError, "limit: expected int", lambda: list(client.scan("wrong", limit=True))),
+            (ValueError, "limit is -1", lambda: client.transact(lambda t: t.scan("wrong", -1))),
+            (TypeError, "expected a Record", lambda: client.transaction().read("wrong", True)),
+            (TypeError, "start: expected", lambda: client.watch("wrong", start=1.5)),
+            (TypeError, "timeout: expected", lambda: aspen.connect(TICKET, timeout=True)),
+            (errors.InvalidRequest, "must be positive", lambda: aspen.connect(TICKET, timeout=0)),
+            (TypeError, "shards: expected int", lambda: aspen.open("", shards=True)),
+        ]
+        for number, (error, words, use) in enumerate(cases):
+            with self.subTest(number):
+                self.assertRaisesRegex(error, words, use)
+        self.assertIsNone(client.get("wrong"))
+
+    def test_standard_types_are_accepted(self) -> None:
+        client, hour = self.client, timedelta(hours=1)
+        client.put(memoryview(b"usual/a"), memoryview(b"a-b-c")[::2], ttl=hour)
+        self.assertEqual([item.record.value for item in client.scan("usual/", limit=None)], [b"abc"])
+        self.assertIsNotNone(client.get("usual/a").lease)
+        client.revoke_lease(client.grant_lease("usual/a", hour))
+        self.assertEqual(client.query("echo", "raw", memoryview(b"ab"), key="k", max_age=hour), b"ab")
+        with client.watch("usual/", start=datetime.now(timezone.utc) - hour) as watch:
+            self.assertEqual(next(watch).changes[0].key, b"usual/a")
+        bank = Path(COMPONENTS, "bank")
+        self.assertEqual(client.upload("from-path", bank), client.upload("from-path", bank.read_bytes()))
+
+    def test_directory_named_like_a_ticket_is_a_directory(self) -> None:
+        text = Path(TICKET, "ticket").read_text()
+        with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
+            stack.callback(os.chdir, os.getcwd())
+            os.chdir(directory)
+            os.mkdir("aspen1")
+            Path("aspen1", "ticket").write_text(text)
+            aspen.connect("aspen1").close()
+            aspen.connect(Path("aspen1"), timeout=timedelta(minutes=1)).close()
+
+    def test_token_of_another_prefix_is_refused(self) -> None:
+        with self.client.watch("token/a") as watch:
+            self.client.put("token/a", "1")
+            next(watch)
+        self.assertRaisesRegex(errors.InvalidRequest, "another prefix", self.client.watch, "token/b", start=watch.token)
+        self.client.put("token/a", "2")
+        for prefix in ["token/a", ""]:
+            self.assertEqual(next(self.client.watch(prefix, start=watch.token)).changes[0].after.value, b"2")
+
+    def test_transaction_whose_body_would_not_run_is_refused(self) -> None:
+        async def coroutine(t: aspen.Transaction) -> None:
+            t.set("wrong", "1")
+
+        def generator(t: aspen.Transaction) -> Iterator[None]:
+            t.set("wrong", "1")
+            yield
+
+        self.assertRaisesRegex(TypeError, "coroutine", self.client.transact, coroutine)
+        self.assertRaisesRegex(TypeError, "generator", self.client.transact, generator)
 
 
 class Transactions(unittest.TestCase):
@@ -239,6 +319,27 @@ class Functions(unittest.TestCase):
     def test_objects_with_the_fields_are_records(self) -> None:
         self.assertEqual(self.echo("points", [Point(1, 2)]), [{"x": 1.0, "y": 2.0}])
 
+    def test_mappings_and_numbers_of_other_libraries_are_values(self) -> None:
+        class Seven:
+            def __index__(self) -> int:
+                return 7
+
+        points = [MappingProxyType({"x": Fraction(1, 2), "y": 2}), SimpleNamespace(x=0.5, y=2)]
+        self.assertEqual(self.echo("points", points), [{"x": 0.5, "y": 2.0}] * 2)
+        self.assertEqual(self.echo("numbers", dict.fromkeys("abcdefgh", Seven())), dict.fromkeys("abcdefgh", 7))
+
+    def test_value_that_would_lose_data_is_refused(self) -> None:
+        cases: list[tuple[type[Exception], str, list[Any]]] = [
+            (TypeError, "a set of str, not dict", ["rights", {"read": False}]),
+            (TypeError, "a sequence, not dict", ["colors", "red", {"blue": 1}]),
+            (TypeError, "a sequence, not set", ["colors", "red", {"blue", "red"}]),
+            (ValueError, "there is no field z", ["points", [make_dataclass("Space", ["x", "y", "z"])(1, 2, 3)]]),
+            (TypeError, "the field async", ["keywords", SimpleNamespace(type="a", self=True, asinc="b"), "none"]),
+        ]
+        for error, words, call in cases:
+            with self.subTest(words):
+                self.assertRaisesRegex(error, words, self.echo, *call)
+
     def test_value_of_a_wrong_type_names_its_place(self) -> None:
         def refused(error: type[Exception], words: str, function: str, *args: object) -> None:
             with self.assertRaises(error) as caught:
@@ -311,6 +412,82 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(asyncio.TimeoutError):
                 await asyncio.wait_for(anext(watch), 0.05)
             await client.put("after", "1")
+
+
+class Cancellation(unittest.IsolatedAsyncioTestCase):
+    """An open watch has a background task for each shard, so the number of tasks shows a leak."""
+
+    WATCHES = 100
+
+    async def asyncSetUp(self) -> None:
+        self.client = await aspen.connect_async(TICKET)
+        self.addAsyncCleanup(self.client.close)
+
+    async def open_watches(self) -> list[aspen.AsyncWatch]:
+        gc.collect()
+        self.idle = _aspen.running_tasks()
+        watches = await asyncio.gather(*[self.client.watch("quiet/") for _ in range(self.WATCHES)])
+        self.assertGreater(_aspen.running_tasks(), self.idle + self.WATCHES)
+        return watches
+
+    async def assert_watches_stop(self) -> None:
+        # Shorter than the 30 s after which a node answers an idle watch, which also ends its task.
+        deadline = time.monotonic() + 25
+        while _aspen.running_tasks() > self.idle + self.WATCHES // 2:
+            self.assertLess(time.monotonic(), deadline, "the watches are still polling")
+            await asyncio.sleep(0.01)
+
+    async def test_cancelled_watch_stops_polling(self) -> None:
+        async def view(watch: aspen.AsyncWatch) -> None:
+            async for _ in watch:
+                pass
+
+        tasks = [asyncio.create_task(view(watch)) for watch in await self.open_watches()]
+        await asyncio.sleep(0)
+        self.assertTrue(all([task.cancel() for task in tasks]))
+        await asyncio.wait(tasks)
+        del tasks
+        gc.collect()
+        await self.assert_watches_stop()
+
+    async def test_closed_watch_stops_polling_and_ends_its_iteration(self) -> None:
+        watches = await self.open_watches()
+        waiting = asyncio.ensure_future(anext(watches[0], None))
+        await asyncio.sleep(0)
+        for watch in watches[::2]:
+            async with watch:
+                pass
+        for watch in watches[1::2]:
+            async with contextlib.aclosing(watch):
+                pass
+        self.assertIsNone(await waiting)
+        self.assertEqual([changes async for changes in watches[1]], [])
+        await self.assert_watches_stop()
+
+    async def test_concurrent_waits_get_different_changes(self) -> None:
+        async with await self.client.watch("{shared}") as watch:
+            both = asyncio.gather(anext(watch), anext(watch))
+            for key in ["{shared}a", "{shared}b"]:
+                await self.client.put(key, "1")
+            self.assertEqual({changes.changes[0].key for changes in await both}, {b"{shared}a", b"{shared}b"})
+
+    async def test_interrupted_scan_releases_its_view(self) -> None:
+        await asyncio.gather(*[self.client.put(f"views/{number}", "x" * 500_000) for number in range(12)])
+        tracebacks = []
+        # A shard holds 16 views at a time.
+        for _ in range(20):
+            scan = self.client.scan("views/", one_moment=True)
+            await anext(scan)
+            try:
+                await scan.athrow(asyncio.CancelledError())
+            except asyncio.CancelledError as error:
+                tracebacks.append(error)
+        self.assertEqual(len(tracebacks), 20)
+
+    def test_watch_is_closed_from_another_thread(self) -> None:
+        with aspen.connect(TICKET) as client, client.watch("quiet/") as watch:
+            threading.Thread(target=watch.close).start()
+            self.assertEqual(list(watch), [])
 
 
 class Processes(unittest.TestCase):

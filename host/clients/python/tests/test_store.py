@@ -1,5 +1,6 @@
 """The store inside of a process: no cluster is needed. The component `bank` is a file in the folder ``ASPEN_COMPONENTS``."""
 
+import asyncio
 import os
 import sqlite3
 import subprocess
@@ -92,14 +93,29 @@ print(client.put("a", "2").version)
 
     def test_store_that_nobody_holds_closes(self) -> None:
         aspen.open(self.folder).put("a", "1")
+        with self.reopen() as client:
+            self.assertIsNotNone(client.get("a"))
+
+    def reopen(self) -> aspen.Client:
+        """Opens the store as soon as it has closed in the background."""
         end = time.monotonic() + 60
         while True:
             try:
-                with aspen.open(self.folder) as client:
-                    return self.assertIsNotNone(client.get("a"))
+                return aspen.open(self.folder)
             except errors.OpenError:
                 self.assertLess(time.monotonic(), end)
                 time.sleep(0.01)
+
+    def test_watch_keeps_its_store_open(self) -> None:
+        client = aspen.open(self.folder)
+        client.put("a", "1")
+        with client.watch("a", start="start") as watch:
+            chain = client.transaction()
+            del client
+            chain.write("a", "2").commit()
+            self.assertEqual([next(watch).changes[0].key for _ in range(2)], [b"a", b"a"])
+        del watch
+        self.reopen().close()
 
     def test_store_lives_beside_the_sqlite_of_python(self) -> None:
         with aspen.open(self.folder) as client, sqlite3.connect(self.folder / "mine.db") as mine:
@@ -116,6 +132,18 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         with tempfile.TemporaryDirectory() as folder:
             async with await aspen.open_async(folder) as client:
                 self.assertEqual((await client.put("a", "1")).version, 1)
+
+    async def test_close_ends_a_waiting_watch_even_if_it_is_cancelled(self) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            client = await aspen.open_async(folder)
+            waiting = asyncio.ensure_future(anext(await client.watch("quiet")))
+            closing = asyncio.ensure_future(client.close())
+            with self.assertRaises(errors.Closed):
+                await waiting
+            closing.cancel()
+            # Returns only when the directory is free.
+            await client.close()
+            await (await aspen.open_async(folder)).close()
 
 
 if __name__ == "__main__":

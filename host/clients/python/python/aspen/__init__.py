@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-from pathlib import Path
 
-from . import _aspen, errors
+from . import _arguments, _aspen, errors
+from ._arguments import Duration, StrPath
 from ._async import AsyncChain, AsyncClient, AsyncComponent, AsyncTransaction, AsyncWatch
 from ._client import Chain, Client, Component, Transaction, Watch
 from .types import Change, ChangeSet, DryRun, Err, Item, Ok, Record, Some, TypedDict, Written
@@ -52,41 +52,34 @@ __all__ = [
 atexit.register(_aspen.end)
 
 
-def _ticket(ticket: str | Path) -> str:
-    """Finds the text of a ticket: itself, a file, or a folder with a file `ticket`."""
-    text = str(ticket)
-    if text.startswith("aspen1"):
-        return text
-    path = Path(ticket)
-    return (path / "ticket" if path.is_dir() else path).read_text()
-
-
-def connect(ticket: str | Path = ".aspen", *, timeout: float | None = None) -> Client:
+def connect(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> Client:
     """Connects to a cluster.
 
     ``ticket``: the folder of ``aspen dev`` or of a node, a ticket's file, or its text. ``timeout``: the seconds that an operation
     may take with all its repeats, 30 if none are given.
     """
-    return Client(_aspen.connect(_ticket(ticket), timeout, None), None)
+    limit = _arguments.optional_seconds("timeout", timeout)
+    return Client(_aspen.connect(_arguments.ticket(ticket), limit, None), None)
 
 
-async def connect_async(ticket: str | Path = ".aspen", *, timeout: float | None = None) -> AsyncClient:
+async def connect_async(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> AsyncClient:
     """Connects to a cluster as :func:`connect` does, for asyncio."""
     loop = _aspen.EventLoop(asyncio.get_running_loop())
-    return AsyncClient(await _aspen.connect(_ticket(ticket), timeout, loop), loop)
+    limit = _arguments.optional_seconds("timeout", timeout)
+    return AsyncClient(await _aspen.connect(_arguments.ticket(ticket), limit, loop), loop)
 
 
-def open(folder: str | Path, *, shards: int = 1) -> Client:
+def open(folder: StrPath, *, shards: int = 1) -> Client:
     """Opens a store in this process, without a server; creates the store if there is none.
 
     Writes are durable in ``folder``, which one process at a time can open. Close the client before you open the folder again:
     ``with aspen.open("data") as client``. ``shards``, from 1 to 256, are for a store that is created: each writes and runs functions
     on a thread of its own.
     """
-    return Client(_aspen.open(folder, shards, None), None)
+    return Client(_aspen.open(folder, _arguments.integer("shards", shards), None), None)
 
 
-async def open_async(folder: str | Path, *, shards: int = 1) -> AsyncClient:
+async def open_async(folder: StrPath, *, shards: int = 1) -> AsyncClient:
     """Opens a store in this process as :func:`open` does, for asyncio."""
     loop = _aspen.EventLoop(asyncio.get_running_loop())
-    return AsyncClient(await _aspen.open(folder, shards, loop), loop)
+    return AsyncClient(await _aspen.open(folder, _arguments.integer("shards", shards), loop), loop)

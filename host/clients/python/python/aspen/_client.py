@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Iterator, TypeVar, cast
+import os
+from datetime import datetime
+from typing import Any, Callable, Generator, TypeVar, cast
 
-from . import _aspen
+from . import _arguments, _aspen
+from ._arguments import Duration
 from .errors import Closed
 from .types import ChangeSet, DryRun, Item, Record, Written
 
-Text = str | bytes | bytearray
+Text = str | bytes | bytearray | memoryview
 T = TypeVar("T")
 
 
@@ -30,9 +33,9 @@ class Transaction:
         """Returns the value of a key as the transaction sees it."""
         return cast("bytes | None", self._inner.get(key, self._loop))
 
-    def scan(self, prefix: Text = "", limit: int = 0) -> list[tuple[bytes, bytes]]:
-        """Returns the keys that begin with ``prefix``, with their values; at most ``limit``, all if 0."""
-        return cast("list[tuple[bytes, bytes]]", self._inner.scan(prefix, limit, self._loop))
+    def scan(self, prefix: Text = "", limit: int | None = 0) -> list[tuple[bytes, bytes]]:
+        """Returns the keys that begin with ``prefix``, with their values; at most ``limit``, all if 0 or ``None``."""
+        return cast("list[tuple[bytes, bytes]]", self._inner.scan(prefix, _arguments.limit(limit), self._loop))
 
     def set(self, key: Text, value: Text) -> None:
         """Writes a key when the transaction commits."""
@@ -54,13 +57,15 @@ class Chain:
         """Expects that a key was not written since ``get`` returned this; a number is the key's version, ``None`` no key."""
         if isinstance(expected, Record):
             self._inner.read(key, None, expected.mod_revision)
+        elif expected is None:
+            self._inner.read(key, None, None)
         else:
-            self._inner.read(key, expected, None)
+            self._inner.read(key, _arguments.natural("expected", expected, "a Record, a version or None"), None)
         return self
 
-    def write(self, key: Text, value: Text, *, ttl: float | None = None, lease: str | None = None) -> Chain:
+    def write(self, key: Text, value: Text, *, ttl: Duration | None = None, lease: str | None = None) -> Chain:
         """Writes a key, as :meth:`Client.put` does."""
-        self._inner.write(key, value, (ttl, lease))
+        self._inner.write(key, value, (_arguments.optional_seconds("ttl", ttl), lease))
         return self
 
     def delete(self, key: Text) -> Chain:
@@ -74,7 +79,10 @@ class Chain:
 
 
 class Watch:
-    """The changes of keys as they are committed, for ever: no gap and no repeat."""
+    """The changes of keys as they are committed, until the watch is closed: no gap and no repeat.
+
+    An interrupted wait loses no change. Leaving ``with`` closes the watch, and so does garbage collection.
+    """
 
     #: Another watch goes on from here, within the retention of changes: ``start=token``.
     token: str | None
@@ -88,8 +96,25 @@ class Watch:
         return self
 
     def __next__(self) -> ChangeSet:
-        changes, self.token = self._inner.next_set(self.token, self._loop)
-        return cast(ChangeSet, changes)
+        while True:
+            after = self.token
+            found = self._inner.next_set(after, self._loop)
+            if found is None:
+                raise StopIteration
+            # Otherwise a concurrent caller has taken this change set.
+            if self.token == after:
+                changes, self.token = found
+                return cast(ChangeSet, changes)
+
+    def __enter__(self) -> Watch:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stops the watch and ends its iteration, even one that is waiting. ``token`` remains valid."""
+        self._inner.close()
 
 
 class Client:
@@ -97,6 +122,8 @@ class Client:
 
     Keys and values are ``bytes``; ``str`` stands for its UTF-8. Every operation ends within the client's time limit, in a
     result or an exception of :mod:`aspen.errors`, and a write is applied once, however often it has to be sent.
+    Durations are seconds or a ``timedelta``. Cancelling or interrupting an operation stops it; a write that was already
+    sent may still be applied.
     """
 
     def __init__(self, inner: _aspen.Client, loop: _aspen.EventLoop | None) -> None:
@@ -117,9 +144,10 @@ class Client:
         """Returns the record of a key; ``None`` if it does not exist. Linearizable."""
         return cast("Record | None", self._inner.get(key, self._loop))
 
-    def put(self, key: Text, value: Text, *, ttl: float | None = None, lease: str | None = None) -> Written:
+    def put(self, key: Text, value: Text, *, ttl: Duration | None = None, lease: str | None = None) -> Written:
         """Writes a key; for ``ttl`` seconds, or as long as a lease, if one is given."""
-        return cast(Written, self._inner.put(key, value, (ttl, lease), self._loop))
+        expiry = (_arguments.optional_seconds("ttl", ttl), lease)
+        return cast(Written, self._inner.put(key, value, expiry, self._loop))
 
     def delete(self, key: Text) -> bool:
         """Removes a key. Returns false if it did not exist."""
@@ -133,27 +161,32 @@ class Client:
         self,
         prefix: Text = "",
         *,
-        limit: int = 0,
+        limit: int | None = 0,
         reverse: bool = False,
         keys_only: bool = False,
         one_moment: bool = False,
-    ) -> Iterator[Item]:
-        """Gives the keys that begin with ``prefix``, in order; at most ``limit``, all if 0.
+    ) -> Generator[Item, None, None]:
+        """Gives the keys that begin with ``prefix``, in order; at most ``limit``, all if 0 or ``None``.
 
         ``one_moment``: the whole scan is of one moment on all shards.
         """
-        scan = self._inner.scan(prefix, limit, (reverse, keys_only, one_moment), self._loop)
-        while (page := scan.next_page(self._loop)) is not None:
-            for item in page:
-                yield item
+        scan = self._inner.scan(prefix, _arguments.limit(limit), (reverse, keys_only, one_moment), self._loop)
+        try:
+            while (page := scan.next_page(self._loop)) is not None:
+                for item in page:
+                    yield item
+        finally:
+            # A traceback may keep this frame alive, and with it the view on the cluster.
+            scan.close()
 
-    def watch(self, prefix: Text = "", *, start: str | int | None = None, before: bool = False) -> Watch:
+    def watch(self, prefix: Text = "", *, start: str | int | datetime | None = None, before: bool = False) -> Watch:
         """Watches the keys that begin with ``prefix``.
 
-        ``start``: ``None`` for changes from now on, ``"start"`` for all that are kept, milliseconds since 1970, a revision
-        such as ``"r42"``, or the token of an earlier watch. ``before``: give the records before the changes too.
+        ``start``: ``None`` for changes from now on, ``"start"`` for all that are kept, a ``datetime``, milliseconds
+        since 1970, a revision such as ``"r42"``, or the token of an earlier watch of this prefix. ``before``: give the
+        records before the changes too.
         """
-        place = None if start is None else str(start)
+        place = _arguments.watch_start(start)
         return Watch(self._inner.watch(prefix, place, before, self._loop), self._loop)
 
     def transaction(self) -> Chain:
@@ -182,6 +215,7 @@ class Client:
                 raise
             finally:
                 transaction._inner = Over()
+            _arguments.check_ran(work, value)
             if attempts.end(inner, False, self._loop) is not None:
                 return value
 
@@ -190,11 +224,11 @@ class Client:
 
         ``across``: the function may touch keys of any shard.
         """
-        return self._call(component, function, args, key, ("across" if across else "call", None))
+        return self._call(component, function, args, key, ("across" if _arguments.flag("across", across) else "call", None))
 
-    def query(self, component: str, function: str, *args: Any, key: Text, max_age: float | None = None) -> Any:
+    def query(self, component: str, function: str, *args: Any, key: Text, max_age: Duration | None = None) -> Any:
         """Runs a function that only reads. ``max_age``: any replica may answer whose state is not older than so many seconds."""
-        return self._call(component, function, args, key, ("query", max_age))
+        return self._call(component, function, args, key, ("query", _arguments.optional_seconds("max_age", max_age)))
 
     def dry_run(self, component: str, function: str, *args: Any, key: Text) -> DryRun:
         """Returns what :meth:`call` would return now, or raises as it would, and all that the function would do."""
@@ -211,13 +245,13 @@ class Client:
         """Returns the functions of a component with their types, and forgets those that were known before."""
         return cast("list[str]", self._inner.learn(component, self._loop))
 
-    def upload(self, name: str, component: bytes) -> str:
-        """Uploads a component, lets ``name`` point to it, and returns its hash."""
-        return cast(str, self._inner.upload(name, component, self._loop))
+    def upload(self, name: str, component: bytes | bytearray | memoryview | os.PathLike[str]) -> str:
+        """Uploads a component (its bytes, or the ``Path`` of its file), lets ``name`` point to it, and returns its hash."""
+        return cast(str, self._inner.upload(name, _arguments.component(component), self._loop))
 
-    def grant_lease(self, key: Text, ttl: float) -> str:
+    def grant_lease(self, key: Text, ttl: Duration) -> str:
         """Grants a lease of ``ttl`` seconds for keys of the shard of ``key``, and returns its name, such as ``7:2``."""
-        return cast(str, self._inner.grant_lease(key, ttl, self._loop))
+        return cast(str, self._inner.grant_lease(key, _arguments.seconds("ttl", ttl), self._loop))
 
     def keep_alive(self, lease: str) -> None:
         """Lets a lease run its whole time again."""
@@ -236,6 +270,8 @@ class Component:
         self._name = name
 
     def _run(self, function: str, args: tuple[Any, ...], key: Text, across: bool, query: bool) -> Any:
-        if query:
+        if _arguments.flag("query", query):
+            if _arguments.flag("across", across):
+                raise TypeError("a query runs on one shard: pass query or across, not both")
             return self._client.query(self._name, function, *args, key=key)
         return self._client.call(self._name, function, *args, key=key, across=across)
