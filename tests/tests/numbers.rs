@@ -455,21 +455,16 @@ fn numbers_of_the_harness_are_those_of_the_code() {
         let found = constant(path, name);
         assert_eq!(found, right as u64, "{path}: {name} is {found}, in the code it is {right}");
     };
-    for harness in [
-        "guest-sdk/src/testing/limits.rs",
-        "guest-sdk/typescript/aspen-guest/testing.ts",
-        "guest-sdk/python/aspen_guest/testing.py",
-    ] {
-        check(harness, "KEY_BYTES_MAX", KEY_BYTES_MAX);
-        check(harness, "VALUE_BYTES_MAX", VALUE_BYTES_MAX);
-        check(harness, "WRITES_MAX", TXN_OPS_MAX);
-        check(harness, "WRITES_BYTES_MAX", TXN_BYTES_MAX);
-        check(harness, "KEYS_ASKED_MAX", KEYS_ASKED_MAX);
-        check(harness, "PAGE_ENTRIES_MAX", SCAN_ENTRIES_MAX);
-        check(harness, "PAGE_BYTES", SCAN_PAGE_BYTES);
-        check(harness, "LOG_LINES_MAX", LOG_LINES_MAX);
-        check(harness, "LOG_LINE_BYTES_MAX", LOG_LINE_BYTES_MAX);
-    }
+    let harness = "guest-sdk/src/testing/limits.rs";
+    check(harness, "KEY_BYTES_MAX", KEY_BYTES_MAX);
+    check(harness, "VALUE_BYTES_MAX", VALUE_BYTES_MAX);
+    check(harness, "WRITES_MAX", TXN_OPS_MAX);
+    check(harness, "WRITES_BYTES_MAX", TXN_BYTES_MAX);
+    check(harness, "KEYS_ASKED_MAX", KEYS_ASKED_MAX);
+    check(harness, "PAGE_ENTRIES_MAX", SCAN_ENTRIES_MAX);
+    check(harness, "PAGE_BYTES", SCAN_PAGE_BYTES);
+    check(harness, "LOG_LINES_MAX", LOG_LINES_MAX);
+    check(harness, "LOG_LINE_BYTES_MAX", LOG_LINE_BYTES_MAX);
     check("guest-sdk/src/range.rs", "PAGE_MAX", SCAN_ENTRIES_MAX);
 }
 

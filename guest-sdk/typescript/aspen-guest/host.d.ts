@@ -26,7 +26,12 @@ declare module 'aspen:function/store@0.1.1' {
   export function get(key: Uint8Array): Versioned | undefined;
   export function getMany(keys: Uint8Array[]): (Versioned | undefined)[];
   export function exists(key: Uint8Array): boolean;
-  export function scan(start: Uint8Array, end: Uint8Array | undefined, reverse: boolean, limit: number): Page;
+  export function scan(
+    start: Uint8Array,
+    end: Uint8Array | undefined,
+    reverse: boolean,
+    limit: number,
+  ): Page;
   export function put(key: Uint8Array, value: Uint8Array): void;
   function remove(key: Uint8Array): boolean;
   export { remove as delete };

@@ -1,10 +1,15 @@
 // Composite keys that keep order: a tag, then typed parts.
 //
 // A key is `{TAG}` followed by its parts in the encoding of FoundationDB's tuple layer
-// (https://github.com/apple/foundationdb/blob/main/design/tuple.md): bytes, text, integers, booleans, in this order. Keys
-// of one tag are on one shard, and sort by their parts from left to right. The SDK for Rust reads and writes the same keys.
+// (https://github.com/apple/foundationdb/blob/main/design/tuple.md): bytes, text, integers,
+// booleans, in this order. Keys of one tag are on one shard, and sort by their parts from left to
+// right. The SDK for Rust reads and writes the same keys.
+import { fromUtf8, refuse, toUtf8 } from './values.ts';
 
-/** A part of a key. An integer is a `bigint` from -2^63 to 2^64 - 1, or a safe `number`; it is read as `bigint`. */
+/**
+ * A part of a key. An integer is a `bigint` from -2^63 to 2^64 - 1, or a safe `number`; it is read
+ * as `bigint`.
+ */
 export type Part = Uint8Array | string | bigint | number | boolean;
 
 const BYTES = 0x01;
@@ -25,8 +30,10 @@ export class Key {
 
   /** Returns the key of a tag alone, to add parts to. A tag is not empty and has no `}`. */
   static tagged(tag: string | Uint8Array): Key {
-    const bytes = typeof tag === 'string' ? new TextEncoder().encode(tag) : tag;
-    if (bytes.length === 0 || bytes.includes(CLOSE)) throw new RangeError('a tag is not empty and has no }');
+    const bytes = typeof tag === 'string' ? toUtf8(tag) : tag;
+    if (!(bytes instanceof Uint8Array)) refuse(tag, 'expected a string or a Uint8Array', 'tag');
+    if (bytes.length === 0 || bytes.includes(CLOSE))
+      throw new RangeError('a tag is not empty and has no }');
     return new Key(Uint8Array.of(OPEN, ...bytes, CLOSE));
   }
 
@@ -36,7 +43,20 @@ export class Key {
   }
 }
 
-/** Returns the tag of a key, and its parts. Throws a `RangeError` if the key is not made of parts. */
+/** A key or a value. A string stands for its UTF-8 bytes. */
+export type Bytes = string | Uint8Array | Key;
+
+/** Returns the bytes of a key or a value. Throws a `TypeError` for any other type. */
+export function toBytes(given: Bytes, name = 'key'): Uint8Array {
+  if (typeof given === 'string') return toUtf8(given);
+  if (given instanceof Uint8Array) return given;
+  if (given instanceof Key) return given.bytes;
+  return refuse(given, 'expected a string, a Uint8Array or a Key', name);
+}
+
+/**
+ * Returns the tag of a key, and its parts. Throws a `RangeError` if the key is not made of parts.
+ */
 export function parts(key: Uint8Array): { tag: Uint8Array; parts: Part[] } {
   const close = key.indexOf(CLOSE);
   if (key[0] !== OPEN || close < 2) throw new RangeError('key has no tag in front');
@@ -53,19 +73,27 @@ export function parts(key: Uint8Array): { tag: Uint8Array; parts: Part[] } {
 function encode(part: Part): number[] {
   if (typeof part === 'boolean') return [part ? TRUE : FALSE];
   if (typeof part === 'number' || typeof part === 'bigint') return encodeInteger(part);
-  const string = typeof part === 'string' ? new TextEncoder().encode(part) : part;
+  const string = typeof part === 'string' ? toUtf8(part) : part;
+  if (!(string instanceof Uint8Array)) {
+    refuse(part, 'expected a string, an integer, a boolean or a Uint8Array', 'key part');
+  }
   const escaped = Array.from(string).flatMap((byte) => (byte === 0 ? [0, 0xff] : [byte]));
   return [typeof part === 'string' ? TEXT : BYTES, ...escaped, 0];
 }
 
 function encodeInteger(part: number | bigint): number[] {
-  if (typeof part === 'number' && !Number.isSafeInteger(part)) throw new RangeError(`${part} is no safe integer`);
+  if (typeof part === 'number' && !Number.isSafeInteger(part))
+    throw new RangeError(`${part} is no safe integer`);
   const number = BigInt(part);
-  if (number < -(1n << 63n) || number >= 1n << 64n) throw new RangeError(`${number} has more than 64 bits`);
+  if (number < -(1n << 63n) || number >= 1n << 64n)
+    throw new RangeError(`${number} has more than 64 bits`);
   const bytes: number[] = [];
-  for (let amount = number < 0n ? -number : number; amount > 0n; amount >>= 8n) bytes.unshift(Number(amount & 0xffn));
+  for (let amount = number < 0n ? -number : number; amount > 0n; amount >>= 8n)
+    bytes.unshift(Number(amount & 0xffn));
   // A negative one is the complement of its amount, so that a greater amount sorts lower.
-  return number < 0n ? [ZERO - bytes.length, ...bytes.map((byte) => byte ^ 0xff)] : [ZERO + bytes.length, ...bytes];
+  return number < 0n
+    ? [ZERO - bytes.length, ...bytes.map((byte) => byte ^ 0xff)]
+    : [ZERO + bytes.length, ...bytes];
 }
 
 /** Returns the part that begins at a place, and the place after it. */
@@ -77,15 +105,18 @@ function decode(key: Uint8Array, at: number): [Part, number] {
     for (let next = at + 1; next < key.length; next += 1) {
       if (key[next] === 0 && key[next + 1] !== 0xff) {
         const bytes = Uint8Array.from(string);
-        return [code === TEXT ? new TextDecoder('utf-8', { fatal: true }).decode(bytes) : bytes, next + 1];
+        return [code === TEXT ? fromUtf8(bytes) : bytes, next + 1];
       }
       string.push(key[next]!);
       if (key[next] === 0) next += 1;
     }
   }
   const size = Math.abs(code - ZERO);
-  const bytes = Array.from(key.slice(at + 1, at + 1 + size), (byte) => (code < ZERO ? byte ^ 0xff : byte));
-  if (size > 8 || bytes.length < size || bytes[0] === 0) throw new RangeError('key is not made of parts');
+  const bytes = Array.from(key.slice(at + 1, at + 1 + size), (byte) =>
+    code < ZERO ? byte ^ 0xff : byte,
+  );
+  if (size > 8 || bytes.length < size || bytes[0] === 0)
+    throw new RangeError('key is not made of parts');
   const amount = bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
   return [code < ZERO ? -amount : amount, at + 1 + size];
 }

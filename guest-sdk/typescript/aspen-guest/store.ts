@@ -1,17 +1,17 @@
 // The keys of the shard that runs the call.
 //
-// A call sees its own writes, and nothing of calls that come later. A key is 1 to 1,024 bytes, a value up to 1 MiB. A call
-// that breaks a limit, or uses a key of another shard, ends at once and keeps nothing that it wrote. Text, as a key or a
-// value, counts as UTF-8.
+// A call sees its own writes, and nothing of calls that come later. A key is 1 to 1,024 bytes, a
+// value up to 1 MiB. A call that breaks a limit, or uses a key of another shard, ends at once and
+// keeps nothing that it wrote. Text, as a key or a value, counts as UTF-8.
 import * as host from 'aspen:function/store@0.1.1';
 import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.1';
 
-import { Key } from './keys.ts';
+import { decodeJson, encodeJson } from './json.ts';
+import { type Bytes, Key, toBytes } from './keys.ts';
+import { decodeRecord, encodeRecord } from './record.ts';
+import { isPlain, refuse } from './values.ts';
 
-export type { Entry, Page, Versioned };
-
-/** A key or a value. */
-export type Bytes = string | Uint8Array | Key;
+export type { Bytes, Entry, Page, Versioned };
 
 const PAGE_FIRST = 4;
 const PAGE_MAX = 1000;
@@ -21,17 +21,20 @@ const written: Uint8Array[] = [];
 
 /** Returns the value of a key, if the key exists. */
 export function get(key: Bytes): Uint8Array | undefined {
-  return getVersioned(key)?.value;
+  const found = host.get(toBytes(key));
+  return found && new Uint8Array(found.value);
 }
 
 /** Returns the value of a key with its history, if the key exists. */
 export function getVersioned(key: Bytes): Versioned | undefined {
-  return host.get(toBytes(key));
+  const found = host.get(toBytes(key));
+  return found && ownVersioned(found);
 }
 
 /** Returns the values of up to 1,024 keys, in the order of the keys. */
 export function getMany(keys: Bytes[]): (Versioned | undefined)[] {
-  return host.getMany(keys.map(toBytes));
+  const all = host.getMany(keys.map((key) => toBytes(key)));
+  return Array.from(all, (found) => found && ownVersioned(found));
 }
 
 /** Returns true if a key exists. This is cheaper than reading its value. */
@@ -41,8 +44,9 @@ export function exists(key: Bytes): boolean {
 
 /** Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values. */
 export function put(key: Bytes, value: Bytes): void {
-  written.push(toBytes(key));
-  host.put(toBytes(key), toBytes(value));
+  const bytes = toBytes(key);
+  host.put(bytes, toBytes(value, 'value'));
+  written.push(bytes);
 }
 
 /** Removes a key. Returns true if the key existed. */
@@ -61,17 +65,36 @@ export interface ScanOptions {
   limit?: number;
 }
 
-/** Returns a page of the keys from `start` (included; empty: the first) to `end` (excluded; none: the last). */
-export function scan(start: Bytes = '', end?: Bytes, { reverse = false, limit = PAGE_MAX }: ScanOptions = {}): Page {
-  return host.scan(toBytes(start), end === undefined ? undefined : toBytes(end), reverse, limit);
+/**
+ * Returns a page of the keys from `start` (included; empty: the first) to `end` (excluded; none:
+ * the last).
+ */
+export function scan(start: Bytes = '', end?: Bytes, options: ScanOptions = {}): Page {
+  const { reverse = false, limit = PAGE_MAX } = checkOptions(options, ['reverse', 'limit']);
+  if (!Number.isSafeInteger(limit) || limit < 0)
+    refuse(limit, 'expected an integer from 0', 'limit');
+  const { entries, more } = host.scan(
+    toBytes(start),
+    end === undefined ? undefined : toBytes(end),
+    reverse,
+    Math.min(limit, PAGE_MAX),
+  );
+  return { entries: Array.from(entries, ownEntry), more };
 }
 
 /**
- * Returns the keys from `start` (included) to `end` (excluded), one by one, each as it is at that moment.
+ * Returns the keys from `start` (included) to `end` (excluded), one by one, each as it is at that
+ * moment.
  *
- * Fetches pages as it goes. A loop may write and delete keys. Bound a loop over data that grows: fuel is limited.
+ * Fetches pages as it goes. A loop may write and delete keys. Bound a loop over data that grows:
+ * fuel is limited.
  */
-export function* range(start: Bytes = '', end?: Bytes, { reverse = false } = {}): Generator<Entry, void> {
+export function* range(
+  start: Bytes = '',
+  end?: Bytes,
+  options: { reverse?: boolean } = {},
+): Generator<Entry, void> {
+  const { reverse = false } = checkOptions(options, ['reverse']);
   let first = toBytes(start);
   let beyond = end === undefined ? undefined : toBytes(end);
   let limit = PAGE_FIRST;
@@ -83,8 +106,9 @@ export function* range(start: Bytes = '', end?: Bytes, { reverse = false } = {})
     for (const entry of page.entries) {
       if (reverse) beyond = entry.key;
       else first = Uint8Array.of(...entry.key, 0);
-      yield entry;
-      const isAhead = (key: Uint8Array) => compare(first, key) <= 0 && (!beyond || compare(key, beyond) < 0);
+      yield ownEntry(entry);
+      const isAhead = (key: Uint8Array) =>
+        compare(first, key) <= 0 && (!beyond || compare(key, beyond) < 0);
       isOld = written.slice(seen).some(isAhead);
       seen = written.length;
       if (isOld) {
@@ -98,7 +122,10 @@ export function* range(start: Bytes = '', end?: Bytes, { reverse = false } = {})
 }
 
 /** Returns the keys that begin with `prefix`, as `range` does. */
-export function prefixIter(prefix: Bytes, options: { reverse?: boolean } = {}): Generator<Entry, void> {
+export function prefixIter(
+  prefix: Bytes,
+  options: { reverse?: boolean } = {},
+): Generator<Entry, void> {
   const start = toBytes(prefix);
   let length = start.length;
   while (length > 0 && start[length - 1] === 0xff) length -= 1;
@@ -110,10 +137,11 @@ export function prefixIter(prefix: Bytes, options: { reverse?: boolean } = {}): 
 
 /** Returns the keys that have the parts of `key` and at least one more, as `range` does. */
 export function below(key: Key, options: { reverse?: boolean } = {}): Generator<Entry, void> {
+  if (!(key instanceof Key)) refuse(key, 'expected a Key', 'key');
   return range(Uint8Array.of(...key.bytes, 0), Uint8Array.of(...key.bytes, 0xff), options);
 }
 
-/** Returns the number that `putU64` wrote. Any other value ends the call. */
+/** Returns the number that `putU64` wrote. Throws if the value is not 8 bytes long. */
 export function getU64(key: Bytes): bigint | undefined {
   const value = get(key);
   if (value === undefined) return undefined;
@@ -123,26 +151,73 @@ export function getU64(key: Bytes): bigint | undefined {
 
 /** Keeps a number from 0 to 2^64 - 1 as 8 bytes, little endian. */
 export function putU64(key: Bytes, number: bigint): void {
-  if (BigInt.asUintN(64, number) !== number) throw new RangeError(`${number} is not from 0 to 2^64 - 1`);
+  if (typeof number !== 'bigint') refuse(number, 'expected a bigint', 'value');
+  if (BigInt.asUintN(64, number) !== number)
+    throw new RangeError(`${number} is not from 0 to 2^64 - 1`);
   const value = new Uint8Array(8);
   new DataView(value.buffer).setBigUint64(0, number, true);
   put(key, value);
 }
 
-/** Returns a value that is JSON; `undefined` if the key does not exist. */
+/**
+ * Returns the value that `putAs` wrote, in any SDK; `undefined` if the key does not exist. Integers
+ * are `bigint` and floats are `number`. Throws if the value is not a record. `T` is not checked.
+ */
+export function getAs<T = unknown>(key: Bytes): T | undefined {
+  return getDecoded(key, 'a record', decodeRecord) as T | undefined;
+}
+
+/**
+ * Writes a value in the record format: null, booleans, `bigint` (an integer), `number` (a float),
+ * strings, `Uint8Array`, arrays, plain objects, and `Map`s with a key that is not a string. Throws
+ * for anything else.
+ */
+export function putAs(key: Bytes, value: unknown): void {
+  put(key, encodeRecord(value));
+}
+
+/**
+ * Returns a value that is JSON; `undefined` if the key does not exist. An integer beyond
+ * `Number.MAX_SAFE_INTEGER` is a `bigint`, every other number a `number`. `T` is not checked.
+ */
 export function getJson<T = unknown>(key: Bytes): T | undefined {
-  const value = get(key);
-  return value === undefined ? undefined : (JSON.parse(new TextDecoder().decode(value)) as T);
+  return getDecoded(key, 'JSON', decodeJson) as T | undefined;
 }
 
-/** Keeps a value as JSON. */
+/** Writes a value as JSON. Throws for what JSON cannot hold, such as NaN, a `Map` or a `Date`. */
 export function putJson(key: Bytes, value: unknown): void {
-  put(key, JSON.stringify(value));
+  put(key, encodeJson(value));
 }
 
-function toBytes(given: Bytes): Uint8Array {
-  if (typeof given === 'string') return new TextEncoder().encode(given);
-  return given instanceof Key ? given.bytes : given;
+// The bindings run in another realm: their arrays fail `instanceof Uint8Array`, here and in
+// libraries. So everything that the host returns is copied into this realm.
+
+function ownVersioned({ value, version, createRevision, modRevision }: Versioned): Versioned {
+  return { value: new Uint8Array(value), version, createRevision, modRevision };
+}
+
+function ownEntry({ key, item }: Entry): Entry {
+  return { key: new Uint8Array(key), item: ownVersioned(item) };
+}
+
+function getDecoded(key: Bytes, format: string, decode: (bytes: Uint8Array) => unknown): unknown {
+  const value = get(key);
+  try {
+    return value && decode(value);
+  } catch (error) {
+    const name = JSON.stringify(new TextDecoder().decode(toBytes(key)));
+    throw new TypeError(`value of ${name} is not ${format}: ${(error as Error).message}`);
+  }
+}
+
+function checkOptions(options: ScanOptions, known: string[]): ScanOptions {
+  if (!isPlain(options as unknown)) refuse(options, 'expected an object', 'options');
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown)
+    throw new TypeError(`unknown option ${unknown}; the options are ${known.join(', ')}`);
+  const { reverse = false } = options;
+  if (typeof reverse !== 'boolean') refuse(reverse, 'expected a boolean', 'reverse');
+  return options;
 }
 
 function compare(one: Uint8Array, other: Uint8Array): number {

@@ -1,28 +1,56 @@
-// Runs the tests, `*.test.ts`, with a shard in memory (testing.ts) in the place of a node. `npm test` runs this.
+// Checks the types of the tests, `*.test.ts`, and runs them with `node --test`. `aspen test` runs
+// this, after it has built the component. Arguments go to `node --test`.
 import { spawnSync } from 'node:child_process';
 import { readdirSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-const { build } = await import('rolldown').catch(() => {
-  console.error('the packages are not installed yet: run `aspen build` first');
-  process.exit(1);
-});
-const root = fileURLToPath(new URL('..', import.meta.url));
-const dir = join(root, 'build/tests');
-const input = readdirSync(root).filter((name) => name.endsWith('.test.ts')).map((name) => join(root, name));
-const inMemory = {
-  name: 'shard in memory',
-  resolveId: (source) => (source.startsWith('aspen:') ? join(root, 'aspen-guest/testing.ts') : undefined),
+import { build } from 'rolldown';
+
+const HOST_FUNCTIONS =
+  'get getMany exists scan put delete revision timeMs seed caller principal roles log'.split(' ');
+
+/** Lets a test import the pure parts of a module that also uses `store` or `context`. */
+const withoutHost = {
+  name: 'without host',
+  resolveId: (source) => (source.startsWith('aspen:') ? '\0host' : undefined),
+  load: (id) =>
+    id !== '\0host'
+      ? undefined
+      : `
+    function fail() {
+      throw new Error('store and context work only in the component: use Harness.call');
+    }
+    export { ${HOST_FUNCTIONS.map((name) => `fail as ${name}`)} };`,
 };
-rmSync(dir, { recursive: true, force: true });
+
+process.chdir(fileURLToPath(new URL('..', import.meta.url)));
+const tests = readdirSync('.').filter((name) => name.endsWith('.test.ts'));
+if (tests.length === 0) {
+  console.error('there are no tests: no file is named *.test.ts');
+  process.exit(1);
+}
+run('node_modules/.bin/tsc', []);
+rmSync('build/tests', { recursive: true, force: true });
 await build({
-  input,
+  input: tests,
   platform: 'node',
-  plugins: [inMemory],
+  plugins: [withoutHost],
   logLevel: 'warn',
-  output: { dir, entryFileNames: '[name].mjs', sourcemap: true },
+  output: { dir: 'build/tests', entryFileNames: '[name].mjs', sourcemap: true },
 });
-const files = readdirSync(dir).filter((name) => name.endsWith('.test.mjs')).map((name) => join(dir, name));
-const { status } = spawnSync(process.execPath, ['--enable-source-maps', '--test', ...files], { stdio: 'inherit' });
-process.exit(status ?? 1);
+// `getJson` needs the source text of numbers, which Node.js 20 has behind a flag.
+const flags = JSON.rawJSON ? [] : ['--harmony-json-parse-with-source'];
+const files = tests.map((name) => `build/tests/${name.replace(/ts$/, 'mjs')}`);
+run(process.execPath, [
+  ...flags,
+  '--enable-source-maps',
+  '--test',
+  ...process.argv.slice(2),
+  ...files,
+]);
+
+function run(program, args) {
+  const { status, error } = spawnSync(program, args, { stdio: 'inherit' });
+  if (error) throw error;
+  if (status !== 0) process.exit(status ?? 1);
+}

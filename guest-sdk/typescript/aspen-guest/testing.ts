@@ -1,241 +1,286 @@
-// A shard in memory, to test functions with `npm test`, without a node.
+// A shard for tests. Each call runs the built component in the engine of `aspen test`, with the
+// fuel, memory and tag rules of a node.
 //
-// Has the rules of a real call. The function sees its own writes. Its return applies them at one new revision, whatever it
-// throws discards them. The limits on keys, values and writes hold. All keys of a call have one tag, for keys of other tags
-// may live on other shards. Leaves out fuel and memory: for those run the component on a node.
-//
-// `test.mjs` puts the functions at the end of this file in the place of a node's.
-import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.1';
+// The harness keeps the keys, the time and the caller, and sends them with each call; Aspen's
+// docs/design/aspen-test.md describes the protocol. Out of scope: replication and access control.
+import type { Entry, Versioned } from 'aspen:function/store@0.1.1';
+import { connect } from 'node:net';
 
-const KEY_BYTES_MAX = 1024;
-const VALUE_BYTES_MAX = 1 << 20;
-const WRITES_MAX = 1024;
-const WRITES_BYTES_MAX = 4 << 20;
-const KEYS_ASKED_MAX = 1024;
-const PAGE_ENTRIES_MAX = 1000;
-const PAGE_BYTES = 1 << 20;
-const LOG_LINES_MAX = 64;
-const LOG_LINE_BYTES_MAX = 256;
+import { decodeJson, encodeJson } from './json.ts';
+import { type Bytes, toBytes } from './keys.ts';
+import { decodeRecord, encodeRecord } from './record.ts';
+import { named } from './values.ts';
+import {
+  type Signature,
+  type Tagged,
+  type Type,
+  camelCase,
+  casesOf,
+  checked,
+  isNullable,
+} from './wit.ts';
 
-/** A node would end the call here. */
-export class CallEnded extends Error {}
+/** The function returned its `err`. Nothing was written. */
+export class Aborted extends Error {
+  override name = 'Aborted';
+  /** The value of the `err`. */
+  readonly error: unknown;
 
-/** A key as text of one letter for each byte, which sorts as the bytes do. */
-type Letters = string;
+  constructor(error: unknown) {
+    super(typeof error === 'string' ? error : 'the function returned an error', { cause: error });
+    this.error = error;
+  }
+}
 
-let running: Harness | undefined;
+/** The call faulted: an uncaught exception, no fuel left, a broken limit. Nothing was written. */
+export class Faulted extends Error {
+  override name = 'Faulted';
+  /** The lines that the call logged, with the stack of an exception. */
+  readonly log: string[];
 
-/** A shard in memory. At first it is empty: revision 0, time 0, seed 0, an all-zero caller. */
-export class Harness {
+  constructor(message: string, log: string[]) {
+    super(message);
+    this.log = log;
+  }
+}
+
+type Args<Work> = Work extends (...args: infer Args) => unknown ? Args : never;
+type Returned<Work> = Work extends (...args: never) => infer Result ? Awaited<Result> : never;
+type Untyped = Record<string, (...args: unknown[]) => unknown>;
+
+/**
+ * An empty shard at revision 0 and time 0. `App` gives the calls their types:
+ *
+ *     import type * as app from './app.ts';
+ *     const shard = new Harness<typeof app>();
+ *     assert.equal(await shard.call('add', 'hits', 2n), 2n);
+ */
+export class Harness<App = Untyped> {
+  /** The revision of the last commit. */
   revision = 0n;
-  timeMs = 0n;
+  /** The time of the next call, in milliseconds since 1970-01-01 UTC. */
+  timeMs = 0;
+  /** The seed of the next call. Each call increments it, so each draws other random numbers. */
   seed = 0n;
-  caller = new Uint8Array(32);
+  caller: Uint8Array = new Uint8Array(32);
   principal: string | undefined;
   roles: string[] = [];
   /** The lines that the last call logged. */
   log: string[] = [];
-  readonly #isAcross: boolean;
-  readonly #records = new Map<Letters, Versioned>();
-  #writes = new Map<Letters, Uint8Array | undefined>();
-  #firstKey: Letters | undefined;
-  #ended: CallEnded | undefined;
+  /** The fuel that the last call used. */
+  fuel = 0;
+  readonly #crossShard: boolean;
+  readonly #records = new Map<string, WireRecord>();
+  #last: Promise<unknown> = Promise.resolve();
 
-  /** With `across` calls may use keys of any tag, as a call with `--across` does. */
-  constructor({ across = false } = {}) {
-    this.#isAcross = across;
+  /** With `crossShard`, calls may use keys of any tag, as calls with `--across` do. */
+  constructor({ crossShard = false, ...unknown }: { crossShard?: boolean } = {}) {
+    for (const name in unknown) throw new TypeError(`unknown option ${name}`);
+    this.#crossShard = crossShard;
   }
 
-  /** Calls a function as a node does, and applies its writes unless it throws. */
-  call<Args extends unknown[], Result>(work: (...args: Args) => Result, ...args: Args): Result {
-    if (running) throw new Error('a function cannot call another one through the harness');
-    this.log = [];
-    this.#writes.clear();
-    this.#firstKey = this.#ended = undefined;
-    running = this;
-    try {
-      const result = work(...args);
-      // As on a node, a function cannot catch the end of its call.
-      if (this.#ended) throw this.#ended;
-      this.#commit();
-      return result;
-    } catch (error) {
-      throw this.#ended ?? error;
-    } finally {
-      this.#writes.clear();
-      running = undefined;
-    }
+  /**
+   * Calls an exported function and commits its writes. Calls run in the order in which they are
+   * made. Rejects with `Aborted` or `Faulted`.
+   */
+  call<Name extends keyof App & string>(
+    name: Name,
+    ...args: Args<App[Name]>
+  ): Promise<Returned<App[Name]>> {
+    const result = this.#last.then(() => this.#call(name, args));
+    this.#last = result.catch(() => {});
+    // A promise of its own, so that the rejection of a call that nobody awaits fails the test.
+    return result.then((value) => value as Returned<App[Name]>);
   }
 
   /** Writes a key in a commit of its own. */
-  put(key: string | Uint8Array, value: string | Uint8Array): void {
-    this.call(put, Buffer.from(key), Buffer.from(value));
+  put(key: Bytes, value: Bytes): void {
+    const [name, bytes] = [toHex(toBytes(key)), toHex(toBytes(value, 'value'))];
+    const old = this.#records.get(name);
+    this.revision += 1n;
+    this.#records.set(name, {
+      key: name,
+      value: bytes,
+      version: `${BigInt(old?.version ?? 0) + 1n}`,
+      create_revision: old?.create_revision ?? `${this.revision}`,
+      mod_revision: `${this.revision}`,
+    });
+  }
+
+  /** Writes a value in the record format, as `store.putAs` does. */
+  putAs(key: Bytes, value: unknown): void {
+    this.put(key, encodeRecord(value));
+  }
+
+  /** Writes a value as JSON, as `store.putJson` does. */
+  putJson(key: Bytes, value: unknown): void {
+    this.put(key, encodeJson(value));
   }
 
   /** Returns the value of a key. */
-  get(key: string | Uint8Array): Uint8Array | undefined {
+  get(key: Bytes): Uint8Array | undefined {
     return this.getVersioned(key)?.value;
   }
 
-  /** Returns the value of a key with its history. */
-  getVersioned(key: string | Uint8Array): Versioned | undefined {
-    return this.#records.get(letters(Buffer.from(key)));
+  /** Returns a value in the record format, as `store.getAs` does. */
+  getAs<T = unknown>(key: Bytes): T | undefined {
+    const value = this.get(key);
+    return value && (decodeRecord(value) as T);
   }
 
-  /** Returns all keys that begin with `prefix`, in order. */
-  scan(prefix: string | Uint8Array = ''): Entry[] {
-    const begin = letters(Buffer.from(prefix));
-    const found = [...this.#records].filter(([key]) => key.startsWith(begin)).sort(byKey);
-    return found.map(([key, item]) => ({ key: bytes(key), item }));
+  /** Returns a value that is JSON, as `store.getJson` does. */
+  getJson<T = unknown>(key: Bytes): T | undefined {
+    const value = this.get(key);
+    return value && (decodeJson(value) as T);
   }
 
-  #commit(): void {
-    if (this.#writes.size === 0) return;
-    const changed = [...this.#writes.keys()].map((key) => [key, this.seen(key)] as const);
-    for (const [key, record] of changed) {
-      if (record) this.#records.set(key, record);
-      else this.#records.delete(key);
-    }
-    this.revision += 1n;
-  }
-
-  /** @internal Ends the running call. */
-  end(why: string): never {
-    this.#ended = new CallEnded(why);
-    throw this.#ended;
-  }
-
-  /** @internal Notes that the running call uses a key. */
-  touch(key: Letters): void {
-    this.#firstKey ??= key;
-    if (this.#isAcross || tag(key) === tag(this.#firstKey)) return;
-    const [one, other] = [key, this.#firstKey].map((it) => JSON.stringify(it));
-    this.end(
-      `key ${one} has another tag than ${other}, which the call used before: they may live on different shards. ` +
-        'Give both one {tag}, or test calls across shards: new Harness({ across: true })',
+  /** Returns the value of a key with its version and revisions. */
+  getVersioned(key: Bytes): Versioned | undefined {
+    const record = this.#records.get(toHex(toBytes(key)));
+    return (
+      record && {
+        value: fromHex(record.value),
+        version: BigInt(record.version),
+        createRevision: BigInt(record.create_revision),
+        modRevision: BigInt(record.mod_revision),
+      }
     );
   }
 
-  /** @internal Returns a key as the running call sees it. */
-  seen(key: Letters): Versioned | undefined {
-    const stored = this.#records.get(key);
-    if (!this.#writes.has(key)) return stored;
-    const value = this.#writes.get(key);
-    if (!value) return undefined;
-    const modRevision = this.revision + 1n;
-    const { version, createRevision } = stored ?? { version: 0n, createRevision: modRevision };
-    return { value, version: version + 1n, createRevision, modRevision };
+  /** Returns all keys that begin with `prefix`, in order. */
+  scan(prefix: Bytes = ''): Entry[] {
+    const start = toHex(toBytes(prefix));
+    const keys = [...this.#records.keys()].filter((key) => key.startsWith(start)).sort();
+    return keys.map(fromHex).map((key) => ({ key, item: this.getVersioned(key)! }));
   }
 
-  /** @internal Returns all keys that the running call may see. */
-  keys(): Letters[] {
-    return [...new Set([...this.#records.keys(), ...this.#writes.keys()])].sort();
+  async #call(name: string, args: unknown[]): Promise<unknown> {
+    described ??= request<{ functions: Signature[] }>({ op: 'describe' });
+    const signature = (await described).functions.find((it) => camelCase(it.name) === name);
+    if (!signature) throw new TypeError(`the WIT world exports no function ${name}`);
+    const { params, result } = signature;
+    if (args.length > params.length)
+      throw new TypeError(`${name} takes ${params.length} arguments`);
+    const response = await request<CallResponse>({
+      op: 'call',
+      function: signature.name,
+      args: params.map(({ name, ty }, index) => toWire(ty, named(name, checked(ty), args[index]))),
+      records: [...this.#records.values()],
+      revision: `${this.revision}`,
+      time_ms: `${this.timeMs}`,
+      seed: `${this.seed}`,
+      caller: toHex(this.caller),
+      principal: this.principal ?? null,
+      roles: this.roles,
+      cross_shard: this.#crossShard,
+    });
+    this.seed = BigInt.asUintN(64, this.seed + 1n);
+    this.log = response.log;
+    this.fuel = response.fuel;
+    this.revision = BigInt(response.revision);
+    for (const record of response.written) this.#records.set(record.key, record);
+    for (const key of response.deleted) this.#records.delete(key);
+    if (response.fault !== null) throw new Faulted(response.fault, response.log);
+    if (result === null) return undefined;
+    const value = fromWire(result, response.result);
+    if (typeof result === 'string' || !('Result' in result)) return value;
+    const { tag, val } = value as Tagged;
+    if (tag === 'err') throw new Aborted(val);
+    return val;
   }
+}
 
-  /** @internal Adds a write to the running call. */
-  write(key: Letters, value: Uint8Array | undefined): void {
-    if (value || this.#records.has(key)) this.#writes.set(key, value);
-    // Nothing was stored before this call: there is nothing left to write.
-    else this.#writes.delete(key);
-    const sizes = [...this.#writes].map(([key, value]) => key.length + (value?.length ?? 0));
-    if (sizes.length > WRITES_MAX) this.end(`a call writes at most ${WRITES_MAX} keys`);
-    const size = sizes.reduce((sum, size) => sum + size, 0);
-    if (size > WRITES_BYTES_MAX) this.end(`a call writes at most ${WRITES_BYTES_MAX} bytes`);
+type WireRecord = Record<'key' | 'value' | 'version' | 'create_revision' | 'mod_revision', string>;
+
+interface CallResponse {
+  result: unknown;
+  fault: string | null;
+  fuel: number;
+  log: string[];
+  revision: string;
+  written: WireRecord[];
+  deleted: string[];
+}
+
+let described: Promise<{ functions: Signature[] }> | undefined;
+
+async function request<Response>(message: object): Promise<Response> {
+  const path = process.env.ASPEN_TEST_SOCKET;
+  if (!path) throw new Error('Harness needs the engine: run the tests with `aspen test`');
+  const socket = connect(path).setEncoding('utf8');
+  socket.write(`${JSON.stringify(message)}\n`);
+  let line = '';
+  // Leaving the loop closes the socket.
+  for await (const chunk of socket) {
+    line += chunk;
+    if (!line.endsWith('\n')) continue;
+    const response = JSON.parse(line);
+    if (response.refused) throw new Error(response.refused);
+    return response;
   }
+  throw new Error('`aspen test` closed the connection without a response');
 }
 
-function shard(): Harness {
-  if (!running) throw new Error('store and context work inside of Harness.call');
-  return running;
-}
+// In both conversions the type says which shape the value has.
 
-function letters(key: Uint8Array): Letters {
-  return Buffer.from(key).toString('latin1');
-}
-
-function bytes(key: Letters): Uint8Array {
-  return Uint8Array.from(Buffer.from(key, 'latin1'));
-}
-
-function byKey([one]: [Letters, unknown], [other]: [Letters, unknown]): number {
-  return one < other ? -1 : 1;
-}
-
-/** Returns the part of a key that decides its shard: the first braced part that is not empty, or the whole key. */
-function tag(key: Letters): Letters {
-  const begin = key.indexOf('{') + 1;
-  const end = begin ? key.indexOf('}', begin) : -1;
-  return end > begin ? key.slice(begin, end) : key;
-}
-
-/** Returns a key that the running call uses. */
-function used(key: Uint8Array): Letters {
-  if (!(key instanceof Uint8Array)) shard().end('a key is a Uint8Array');
-  if (key.length < 1 || key.length > KEY_BYTES_MAX) {
-    shard().end(`key is ${key.length} bytes, allowed are 1 to ${KEY_BYTES_MAX}`);
+function toWire(type: Type, value: any): unknown {
+  if (type === 'Bool' || type === 'Char' || type === 'String') return value;
+  if (type === 'F32' || type === 'F64') {
+    const bytes = Buffer.alloc(8);
+    bytes.writeDoubleBE(type === 'F32' ? Math.fround(value) : value);
+    return toHex(bytes);
   }
-  shard().touch(letters(key));
-  return letters(key);
-}
-
-// What a node gives to a function, on the shard of the call that runs.
-
-export function get(key: Uint8Array): Versioned | undefined {
-  return shard().seen(used(key));
-}
-
-export function getMany(keys: Uint8Array[]): (Versioned | undefined)[] {
-  if (keys.length > KEYS_ASKED_MAX) shard().end(`at most ${KEYS_ASKED_MAX} keys are read at once`);
-  return keys.map(get);
-}
-
-export function exists(key: Uint8Array): boolean {
-  return get(key) !== undefined;
-}
-
-export function scan(start: Uint8Array, end: Uint8Array | undefined, reverse: boolean, limit: number): Page {
-  const page: Page = { entries: [], more: false };
-  const [first, beyond] = [letters(start), end && letters(end)];
-  const keys = shard().keys().filter((key) => key >= first && (beyond === undefined || key < beyond));
-  let size = 0;
-  for (const key of reverse ? keys.reverse() : keys) {
-    const item = shard().seen(key);
-    if (!item) continue;
-    if (page.entries.length === Math.min(limit, PAGE_ENTRIES_MAX) || size > PAGE_BYTES) {
-      page.more = true;
-      break;
-    }
-    size += key.length + item.value.length;
-    shard().touch(key);
-    page.entries.push({ key: bytes(key), item });
+  if (typeof type === 'string') return `${value}`;
+  if ('List' in type) {
+    return type.List === 'U8'
+      ? toHex(value)
+      : value.map((item: unknown) => toWire(type.List, item));
   }
-  return page;
+  if ('Tuple' in type) return type.Tuple.map((type, index) => toWire(type, value[index]));
+  if ('Record' in type) {
+    return Object.fromEntries(
+      type.Record.map(({ name, ty }) => [name, toWire(ty, value[camelCase(name)])]),
+    );
+  }
+  if ('Enum' in type) return value;
+  if ('Flags' in type) return type.Flags.filter((name) => value[camelCase(name)]);
+  const { tag, val } = isNullable(type)
+    ? { tag: value === undefined ? 'none' : 'some', val: value }
+    : value;
+  const payload = new Map(casesOf(type)).get(tag);
+  return payload ? { tag, val: toWire(payload, val) } : { tag };
 }
 
-export function put(key: Uint8Array, value: Uint8Array): void {
-  const name = used(key);
-  if (!(value instanceof Uint8Array)) shard().end('a value is a Uint8Array');
-  if (value.length > VALUE_BYTES_MAX) shard().end(`value is ${value.length} bytes, limit is ${VALUE_BYTES_MAX}`);
-  shard().write(name, Uint8Array.from(value));
+function fromWire(type: Type, value: any): unknown {
+  if (type === 'Bool' || type === 'Char' || type === 'String') return value;
+  if (type === 'F32' || type === 'F64') return Buffer.from(value, 'hex').readDoubleBE();
+  if (typeof type === 'string')
+    return type === 'U64' || type === 'S64' ? BigInt(value) : Number(value);
+  if ('List' in type) {
+    return type.List === 'U8'
+      ? fromHex(value)
+      : value.map((item: unknown) => fromWire(type.List, item));
+  }
+  if ('Tuple' in type) return type.Tuple.map((type, index) => fromWire(type, value[index]));
+  if ('Record' in type) {
+    return Object.fromEntries(
+      type.Record.map(({ name, ty }) => [camelCase(name), fromWire(ty, value[name])]),
+    );
+  }
+  if ('Enum' in type) return value;
+  if ('Flags' in type) {
+    return Object.fromEntries(type.Flags.map((name) => [camelCase(name), value.includes(name)]));
+  }
+  const payload = new Map(casesOf(type)).get(value.tag);
+  const val = payload ? fromWire(payload, value.val) : undefined;
+  if (isNullable(type)) return val;
+  return payload ? { tag: value.tag, val } : { tag: value.tag };
 }
 
-function remove(key: Uint8Array): boolean {
-  const existed = exists(key);
-  shard().write(letters(key), undefined);
-  return existed;
+function toHex(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('hex');
 }
 
-export { remove as delete };
-
-export const revision = (): bigint => shard().revision + 1n;
-export const timeMs = (): bigint => shard().timeMs;
-export const seed = (): bigint => shard().seed;
-export const caller = (): Uint8Array => shard().caller;
-export const principal = (): string | undefined => shard().principal;
-export const roles = (): string[] => [...shard().roles].sort();
-
-export function log(line: string): void {
-  const lines = shard().log;
-  const kept = Buffer.from(line).subarray(0, LOG_LINE_BYTES_MAX);
-  if (lines.length < LOG_LINES_MAX) lines.push(new TextDecoder().decode(kept, { stream: true }));
+function fromHex(hex: string): Uint8Array {
+  return new Uint8Array(Buffer.from(hex, 'hex'));
 }

@@ -89,89 +89,8 @@ fn process_functions_in_other_languages_do_what_the_one_in_rust_does() {
     }
 }
 
-/// The rows of the table in docs/functions.md: a call, and its results in JavaScript and in Python. `None` is a
-/// fault.
-const ROWS: [(&[&str], Option<&str>, Option<&str>); 12] = [
-    (&["same-u32", "2147483648"], Some("0"), Some("2147483648")),
-    (&["same-in-result", "2147483648"], Some("2147483648"), Some("2147483648")),
-    (&["show-s64", "--", "-5"], Some("18446744073709551611"), Some("-5")),
-    (&["show-first", "[-5]"], Some("-5"), Some("-5")),
-    (&["show-mended", "--", "-5"], Some("-5"), Some("-5")),
-    (&["minus-five"], None, Some("-5")),
-    (&["three-hundred"], Some("44"), None),
-    (&["half-a-pair"], Some("\u{fffd}"), None),
-    (&["time-now"], Some(SAME), None),
-    (&["chance"], Some(SAME), Some(SAME)),
-    (&["prints"], Some("printed"), None),
-    (&["imports-late"], Some("all is bundled"), None),
-];
-
-/// Any result that is the same in the next call.
-const SAME: &str = "same";
-
-/// Tells when a new version of a toolchain gets right what the page, and the warnings of an upload, say is wrong.
-fn check_values(
-    lang: &str,
-    warnings: &str,
-    call: impl Fn(&[&str]) -> (Option<i32>, String, String),
-) {
-    let is_javascript = lang == "typescript";
-    let is_warned = warnings.contains("same-u32: ") && warnings.contains("show-s64: ");
-    assert_eq!(is_warned, is_javascript, "{warnings}");
-    for (args, javascript, python) in ROWS {
-        let args = [&["--key", "k"], args].concat();
-        let (code, result, errors) = call(&args);
-        let seen = (code == Some(0)).then_some(&*result);
-        let wanted = if is_javascript { javascript } else { python };
-        let wanted =
-            if wanted == Some(SAME) { Some(call(&args).1) } else { wanted.map(Into::into) };
-        assert_eq!(seen, wanted.as_deref(), "{lang} {args:?}: {errors}");
-    }
-}
-
-/// The results of a tour of the SDK. The tour and the functions of [`ROWS`] are added to what `aspen new` writes: one
-/// component for each language, because each takes forty seconds to build and to compile.
+/// The results of a tour of the SDK, the same in TypeScript and Python.
 const TOUR: &str = include_str!("languages/tour/tour.json");
-
-/// A language in which functions start with `aspen new`.
-struct Start {
-    lang: &'static str,
-    /// The folder of the tools, and the example that has them installed.
-    tools: (&'static str, &'static str),
-    code: &'static str,
-    /// Texts of the code, and the texts that take their places.
-    changes: &'static [[&'static str; 2]],
-    test: &'static str,
-}
-
-const STARTS: [Start; 2] = [
-    Start {
-        lang: "typescript",
-        tools: ("node_modules", "bank-js"),
-        code: "app.ts",
-        changes: &[
-            ["import { logged,", "import { Key, context, logged, parts,"],
-            [
-                "export const add",
-                "// @ts-expect-error\nexport * from './values.js';\n\nexport const add",
-            ],
-        ],
-        test: "cd typescript && npm test --silent",
-    },
-    Start {
-        lang: "python",
-        tools: (".venv", "bank-py"),
-        code: "app.py",
-        changes: &[
-            [
-                "import aspen_guest",
-                "from collections.abc import Iterable\n\nimport aspen_guest\nimport values",
-            ],
-            ["class WitWorld(", "class WitWorld(values.Values, "],
-        ],
-        test: "cd python && python3 -m unittest",
-    },
-];
 
 /// Runs a program: exit code, output, errors.
 fn run_in(folder: &Path, program: &str, args: &[&str]) -> (Option<i32>, String, String) {
@@ -180,71 +99,78 @@ fn run_in(folder: &Path, program: &str, args: &[&str]) -> (Option<i32>, String, 
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
 
-/// Starts a function in `folder`, adds the tour, builds the function and runs its tests.
-fn start_with_tour(folder: &Path, start: &Start, tools: &Path) {
-    let Start { lang, code, changes, .. } = start;
-    let run = |program: &str, args: &[&str]| {
-        let done = run_in(folder, program, args);
-        assert_eq!(done.0, Some(0), "{args:?}: {done:?}");
-    };
-    let read = |path: &Path| std::fs::read_to_string(path).unwrap();
-    run(ASPEN, &["new", lang, "--lang", lang]);
-    let new = folder.join(lang);
-    // Installed already: a user waits for that once.
-    std::os::unix::fs::symlink(tools, new.join(start.tools.0)).unwrap();
-    let tour = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/languages/tour");
-    let mut own = read(&new.join(code));
-    for [text, changed] in *changes {
-        assert!(own.contains(text), "{own}");
-        own = own.replacen(text, changed, 1);
+/// Adds the functions and tests of `languages/typescript` to a project that `aspen new` wrote. They
+/// share one component, because a component takes a minute to build and compile.
+fn add_typescript_tests(project: &Path) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let languages = root.join("tests/languages");
+    let read = |path: PathBuf| std::fs::read_to_string(path).unwrap();
+    let files = std::fs::read_dir(languages.join("typescript")).unwrap();
+    let shared = [languages.join("tour/tour.json"), root.join("../../guest-sdk/vectors.json")];
+    for file in files.map(|entry| entry.unwrap().path()).chain(shared) {
+        std::fs::copy(&file, project.join(file.file_name().unwrap())).unwrap();
     }
-    let added = read(&tour.join(code.replace("app", "tour")));
-    std::fs::write(new.join(code), own + &added).unwrap();
-    let wit = new.join(format!("wit/{lang}.wit"));
-    let world = read(&wit).trim_end().strip_suffix('}').unwrap().to_string();
-    let exports = ["values.wit", "tour.wit"].map(|file| read(&tour.join(file))).concat();
-    std::fs::write(&wit, format!("{world}\n{exports}")).unwrap();
-    for file in ["tour.json", "tour.test.ts", "test_tour.py", "values.js", "values.py"] {
-        std::fs::copy(tour.join(file), new.join(file)).unwrap();
-    }
-    run(ASPEN, &["build", lang]);
-    run("sh", &["-c", start.test]);
+    let exports = "export * from './probes.ts';\nexport * from './tour.ts';\n";
+    std::fs::write(project.join("app.ts"), read(project.join("app.ts")) + exports).unwrap();
+    let wit = project.join("wit/typescript.wit");
+    let world = read(wit.clone()).trim_end().strip_suffix('}').unwrap().to_string();
+    let exports = ["typescript/probes.wit", "tour/tour.wit"].map(|file| read(languages.join(file)));
+    std::fs::write(wit, format!("{world}\n{}", exports.concat())).unwrap();
 }
 
-/// The tour comes to the same in the shard in memory and on a node, in both languages.
+/// Runs the SDK's tests with `aspen test`, then shows that a node gives the same results.
 #[test]
-fn process_functions_start_in_typescript_and_python() {
+fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
+    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/bank-js/node_modules");
+    if !tools.exists() {
+        assert!(std::env::var_os("CI").is_none(), "no toolchain for TypeScript");
+        eprintln!("TypeScript is left out, see `make language-toolchains`");
+        return;
+    }
     let temporary = tempfile::tempdir().unwrap();
     let (folder, dir) = (temporary.path(), temporary.path().join("cluster"));
+    let succeed = |args: &[&str]| {
+        let (code, output, errors) = run_in(folder, ASPEN, args);
+        assert_eq!(code, Some(0), "{args:?}: {output}\n{errors}");
+        errors
+    };
+    succeed(&["new", "typescript", "--lang", "typescript"]);
+    let project = folder.join("typescript");
+    std::os::unix::fs::symlink(tools.canonicalize().unwrap(), project.join("node_modules"))
+        .unwrap();
+    add_typescript_tests(&project);
+    succeed(&["test", "typescript"]);
+    let rebuilt = succeed(&["build", "typescript"]);
+    assert!(!rebuilt.contains("JavaScript engine"), "unchanged source is built again: {rebuilt}");
+
     let _cluster = Cluster::start(&dir, "1", "1");
     let aspen = |args: &[&str]| {
         run_in(folder, ASPEN, &[&["--connect", dir.to_str().unwrap()], args].concat())
     };
-    for start in STARTS {
-        let Start { lang, tools: (tools, example), .. } = start;
-        let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
-        let tools = examples.join(example).join(tools);
-        if !tools.exists() {
-            assert!(std::env::var_os("CI").is_none(), "no toolchain for {lang}");
-            eprintln!("{lang} is left out, see `make language-toolchains`");
-            continue;
-        }
-        start_with_tour(folder, &start, &tools.canonicalize().unwrap());
-        let uploaded = aspen(&["upload", &format!("{lang}/{lang}.wasm"), "--name", lang]);
-        assert_eq!(uploaded.0, Some(0), "{uploaded:?}");
-        let call = |args: &[&str]| aspen(&[&["call", lang], args].concat());
-        assert_eq!(call(&["add", "--key", lang, lang, "5"]).1, "5");
-        check_values(lang, &uploaded.2, call);
-        let tag = format!("{{{lang}}}");
-        let results: Vec<String> = serde_json::from_str(TOUR).unwrap();
-        for (step, result) in (1..).zip(results) {
-            let (_, told, refused) = call(&["tour", "--key", &tag, lang, &step.to_string()]);
-            assert!(told == result || refused.contains(&result), "{lang} {step}: {told} {refused}");
-        }
-        assert_eq!(aspen(&["access", "role", "reader", "read"]).0, Some(0));
-        assert_eq!(call(&["tour", "--key", &tag, lang, "0"]).1, "founder admin");
-        assert_eq!(aspen(&["put", lang, "x"]).0, Some(0));
-        let (_, _, fault) = call(&["add", "--key", lang, lang, "5"]);
-        assert!(fault.contains("no number of 8 bytes"), "the text of the exception: {fault}");
+    let (code, _, warnings) = aspen(&["upload", "typescript/typescript.wasm", "--name", "ts"]);
+    assert_eq!(code, Some(0), "{warnings}");
+    assert!(warnings.contains("same-u32: ") && warnings.contains("same-s64: "), "{warnings}");
+    let call = |args: &[&str]| aspen(&[&["call", "ts", "--key", "{t}"], args].concat());
+    assert_eq!(call(&["add", "{t}", "5"]).1, "5");
+    assert_eq!(call(&["same-u32", "2147483648"]).1, "2147483648");
+    assert_eq!(call(&["same-s64", "--", "-5"]).1, "-5");
+    let ids = [(); 2].map(|()| call(&["evaluate", "crypto.randomUUID()"]).1);
+    assert_ne!(ids[0], ids[1]);
+    assert_eq!(aspen(&["delete", "{t}"]).0, Some(0));
+    let results: Vec<String> = serde_json::from_str(TOUR).unwrap();
+    for (step, result) in (1..).zip(results) {
+        let (_, returned, refused) = call(&["tour", "t", &step.to_string()]);
+        assert!(returned == result || refused.contains(&result), "{step}: {returned} {refused}");
     }
+    assert_eq!(aspen(&["access", "role", "reader", "read"]).0, Some(0));
+    assert_eq!(call(&["tour", "t", "0"]).1, "founder admin");
+    assert_eq!(aspen(&["put", "{t}", "x"]).0, Some(0));
+    let (_, _, fault) = call(&["add", "{t}", "5"]);
+    assert!(fault.contains("app.ts:5: RangeError: the value is no number of 8 bytes"), "{fault}");
+
+    // A function does not run in Node.js, so its globals must not pass the type check.
+    let source = std::fs::read_to_string(project.join("app.ts")).unwrap();
+    std::fs::write(project.join("app.ts"), source + "Buffer.from('a');\n").unwrap();
+    let (code, _, errors) = run_in(folder, ASPEN, &["build", "typescript"]);
+    assert!(code != Some(0) && errors.contains("Cannot find name 'Buffer'"), "{errors}");
 }

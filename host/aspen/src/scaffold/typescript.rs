@@ -5,14 +5,21 @@ use super::template::{Template, WIT_WITH_IMPORTS};
 /// The folder `aspen-guest`.
 const SDK: &[(&str, &str)] = &[
     ("build.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/build.mjs")),
+    ("call.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/call.ts")),
     ("context.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/context.ts")),
+    ("entry.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/entry.ts")),
+    ("globals.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/globals.ts")),
     ("host.d.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/host.d.ts")),
     ("index.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/index.ts")),
+    ("json.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/json.ts")),
     ("keys.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/keys.ts")),
-    ("logged.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/logged.ts")),
+    ("record.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/record.ts")),
     ("store.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/store.ts")),
     ("test.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/test.mjs")),
     ("testing.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/testing.ts")),
+    ("tsconfig.json", include_str!("../../../../guest-sdk/typescript/aspen-guest/tsconfig.json")),
+    ("values.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/values.ts")),
+    ("wit.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/wit.ts")),
 ];
 
 /// The versions are those of [`LOCK`].
@@ -22,7 +29,7 @@ const PACKAGE: &str = r#"{
   "type": "module",
   "scripts": {
     "build": "aspen build",
-    "test": "node aspen-guest/test.mjs"
+    "test": "aspen test"
   },
   "devDependencies": {
     "@bytecodealliance/componentize-js": "0.23.0",
@@ -41,11 +48,12 @@ const COMPILER: &str = r#"{
   "compilerOptions": {
     "strict": true,
     "noUncheckedIndexedAccess": true,
-    "target": "es2022",
+    "target": "es2024",
     "module": "esnext",
     "moduleResolution": "bundler",
     "allowImportingTsExtensions": true,
     "noEmit": true,
+    "skipLibCheck": true,
     "types": ["node"]
   },
   "include": ["*.ts", "aspen-guest/*.ts"]
@@ -53,33 +61,33 @@ const COMPILER: &str = r#"{
 "#;
 
 const CODE: &str = r#"// A counter for each name. Build with `aspen build`, upload the result, call `add`.
-import { logged, store } from './aspen-guest/index.ts';
+import { store } from './aspen-guest/index.ts';
 
-export const add = logged((name: string, amount: bigint): bigint => {
+export function add(name: string, amount: bigint): bigint {
   const total = (store.getU64(name) ?? 0n) + amount;
   if (total >= 1n << 64n) throw 'overflow';
   store.putU64(name, total);
   return total;
-});
+}
 "#;
 
 const TESTS: &str = r#"import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { Harness } from './aspen-guest/testing.ts';
-import { add } from './app.ts';
+import type * as app from './app.ts';
 
-test('counter adds up', () => {
-  const shard = new Harness();
-  assert.equal(shard.call(add, 'hits', 2n), 2n);
-  assert.equal(shard.call(add, 'hits', 3n), 5n);
+test('counter adds up', async () => {
+  const shard = new Harness<typeof app>();
+  assert.equal(await shard.call('add', 'hits', 2n), 2n);
+  assert.equal(await shard.call('add', 'hits', 3n), 5n);
 });
 
-test('overflow changes nothing', () => {
-  const shard = new Harness();
-  shard.call(add, 'hits', 2n);
-  assert.throws(() => shard.call(add, 'hits', (1n << 64n) - 1n), /overflow/);
-  assert.equal(shard.call(add, 'hits', 0n), 2n);
+test('overflow changes nothing', async () => {
+  const shard = new Harness<typeof app>();
+  await shard.call('add', 'hits', 2n);
+  await assert.rejects(shard.call('add', 'hits', (1n << 64n) - 1n), /overflow/);
+  assert.equal(await shard.call('add', 'hits', 0n), 2n);
 });
 "#;
 
@@ -102,7 +110,6 @@ pub(super) fn template(name: &str) -> Template {
         own: own.into(),
         sdk_folder: "aspen-guest",
         sdk: SDK,
-        test: "npm test --silent",
         component: format!("{name}.wasm"),
     }
 }

@@ -1,11 +1,15 @@
+// A tour of `store` and `context`. tour.json has the results.
+import { Key, context, parts, store } from './aspen-guest/index.ts';
 
-export const tour = logged((name: string, step: number): string => {
+export function tour(name: string, step: number): string {
   const tag = `{${name}}`;
   const utf8 = new TextDecoder();
   const show = (name: string) => {
     const found = store.getVersioned(tag + name);
     if (!found) return '-';
-    const [created, written] = [found.createRevision, found.modRevision].map((of) => context.revision() - of);
+    const [created, written] = [found.createRevision, found.modRevision].map(
+      (of) => context.revision() - of,
+    );
     return `${utf8.decode(found.value)}:${found.version}:${created}:${written}`;
   };
   const names = (entries: Iterable<store.Entry>) =>
@@ -15,8 +19,12 @@ export const tour = logged((name: string, step: number): string => {
     for (const name of 'abcdefgh') store.put(tag + name, name + name);
     const removed = [store.delete(`${tag}b`), store.delete(`${tag}b`), store.delete(`${tag}e`)];
     store.put(`${tag}b`, 'new');
-    const there = [...removed, store.exists(`${tag}a`), store.exists(`${tag}e`)].map(Number).join('');
-    return [there, show('a'), show('b'), show('e'), names(store.range(`${tag}b`, `${tag}g`))].join(' ');
+    const there = [...removed, store.exists(`${tag}a`), store.exists(`${tag}e`)]
+      .map(Number)
+      .join('');
+    return [there, show('a'), show('b'), show('e'), names(store.range(`${tag}b`, `${tag}g`))].join(
+      ' ',
+    );
   }
   if (step === 2) {
     const seen = [];
@@ -28,7 +36,7 @@ export const tour = logged((name: string, step: number): string => {
         store.put(`${tag}z`, 'behind');
       }
     }
-    const page = store.scan(tag, undefined, { limit: 2 });
+    const page = store.scan(tag, `${tag}~`, { limit: 2 });
     return [names(seen), names(page.entries), Number(page.more), show('b'), show('cc')].join(' ');
   }
   if (step === 3) {
@@ -47,5 +55,7 @@ export const tour = logged((name: string, step: number): string => {
   const same = String(parts(key.bytes).parts) === String(values);
   const read = JSON.stringify(store.getJson(`${tag}j`)) === JSON.stringify(json);
   const text = utf8.decode(store.get(`${tag}j`));
-  return [show('a'), text, store.getU64(`${tag}n`), hex, carts, Number(same), Number(read)].join(' ');
-});
+  return [show('a'), text, store.getU64(`${tag}n`), hex, carts, Number(same), Number(read)].join(
+    ' ',
+  );
+}

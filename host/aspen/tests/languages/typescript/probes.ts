@@ -1,0 +1,54 @@
+// The functions that the tests call. Most tests send a snippet to `evaluate`, so that one component
+// serves them all.
+import { Key, context, parts, store } from './aspen-guest/index.ts';
+
+export { checkVector } from './vectors.ts';
+
+/** What libraries such as uuid, nanoid and ulid keep when they are imported. */
+const captured = {
+  random: Math.random,
+  now: Date.now,
+  Date,
+  getRandomValues: crypto.getRandomValues.bind(crypto),
+  randomUUID: crypto.randomUUID.bind(crypto),
+};
+
+/** What the top level of a module sees. */
+const atBuild = { time: Date.now(), random: Math.random(), uuid: '', calls: 0 };
+try {
+  atBuild.uuid = crypto.randomUUID();
+} catch (error) {
+  atBuild.uuid = String(error);
+}
+
+function run(code: string): unknown {
+  const scope = { Key, context, parts, store, captured, atBuild };
+  return new Function(...Object.keys(scope), 'code', 'return eval(code)')(
+    ...Object.values(scope),
+    code,
+  );
+}
+
+export const evaluate = async (code: string) => String(await run(code));
+
+function inner(): never {
+  throw new RangeError('too deep', { cause: new Error('the reason') });
+}
+
+export function failDeep(): void {
+  inner();
+}
+
+export const less = (a: bigint, b: bigint) => a - b;
+export const halves = (numbers: number[]) => numbers.map((number) => number / 2);
+
+/** Also stores its argument, which fails if a part of it is from the realm of the bindings. */
+export function sameRow(row: unknown): unknown {
+  store.putAs('k', row);
+  return store.getAs('k');
+}
+
+const same = (value: unknown) => value;
+export { same as sameU32, same as sameS64, same as sameF64, same as sameText };
+export { same as sameAmount, same as sameRest };
+export { run as asU8, run as asBool, run as asF32, run as asList, run as asRow };
