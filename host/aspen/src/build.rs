@@ -9,6 +9,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use aspen_core::function::FunctionSignature;
 use snafu::{ResultExt, ensure};
 
 pub use self::error::BuildError;
@@ -32,6 +33,8 @@ pub struct BuildOptions {
     /// Cargo's target folder; `target/guests` of the workspace if not given. Crates that are built in one
     /// folder share their dependencies.
     pub target_dir: Option<PathBuf>,
+    /// The exports of the world. The SDKs for Python and TypeScript need them; Rust does not.
+    pub functions: Vec<FunctionSignature>,
 }
 
 /// A component, ready to upload.
@@ -45,7 +48,7 @@ pub struct BuiltComponent {
 /// Builds the function in `dir`. The messages of cargo, or of the SDK's script, go to this process's error
 /// output.
 pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, BuildError> {
-    if let Some(path) = script::run(dir)? {
+    if let Some(path) = script::run(dir, &options.functions)? {
         let component = fs::read(&path).context(FileSnafu { path: &path })?;
         return Ok(BuiltComponent { component, path });
     }

@@ -23,6 +23,7 @@ mod python;
 use std::path::Path;
 
 use aspen_client::Manifest;
+use aspen_core::function::FunctionSignature;
 use aspen_functions::check;
 use snafu::{ResultExt, ensure};
 
@@ -65,6 +66,13 @@ pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenErro
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().replace('_', "-");
     let name = options.name.clone().unwrap_or(stem);
     Ok(write_in(options.language, &wit::from_component(&bytes, &manifest, name)?))
+}
+
+/// Returns the exported functions of the only world in a WIT directory.
+pub fn signatures(wit: &Path) -> Result<Vec<FunctionSignature>, ClientGenError> {
+    // No client is written. The world's own name could collide with that of a type.
+    let module = wit::from_wit(wit, None, Some("unnamed-client"))?;
+    Ok(module.functions.iter().map(|function| module.signature(function)).collect())
 }
 
 /// Writes the module for a component as a cluster describes it.

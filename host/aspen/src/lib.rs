@@ -8,9 +8,9 @@
 //! - `print`: lines, sizes, times and records on standard output
 //! - `txn_words`, `txn_print`, `txn_text`: transactions as text
 //! - `language`: the languages of functions and clients
-//! - `client_gen`: typed clients of components
 //! - `build`, `scaffold`: new functions and their components
 //! - `test_engine`: runs a component for the tests of its project
+//! - `client_gen`: typed clients of components
 //! - `reach`, `server`, `member`, `dev`, `join`: nodes in this process
 //! - `metrics`: the figures of nodes as Prometheus reads them
 //! - `backup`: everything of a cluster in a folder, and a new cluster of it
@@ -37,8 +37,6 @@ pub mod txn_text;
 #[cfg(not(madsim))]
 pub mod language;
 
-pub mod client_gen;
-
 pub mod build;
 #[cfg(not(madsim))]
 pub mod scaffold;
@@ -47,6 +45,8 @@ pub mod scaffold;
 pub mod test_engine;
 
 #[cfg(not(madsim))]
+pub mod client_gen;
+
 #[cfg(not(madsim))]
 pub mod reach;
 #[cfg(not(madsim))]

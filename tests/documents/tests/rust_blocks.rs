@@ -35,7 +35,7 @@ async fn documents_rust_blocks_run_as_printed() {
     let shown = readme.split("\n```rust\n").nth(1).unwrap().split("\n```").next().unwrap();
     assert!(std::fs::read_to_string("counter/src/lib.rs").unwrap().contains(shown));
     let guests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/new-guests");
-    let options = BuildOptions { target_dir: Some(guests) };
+    let options = BuildOptions { target_dir: Some(guests), ..BuildOptions::default() };
     let counter = build(Path::new("counter"), &options).unwrap();
     client.upload("counter", counter.component).await.unwrap();
     let program = tokio::task::spawn_blocking(|| pages::readme::run().map_err(|e| e.to_string()));

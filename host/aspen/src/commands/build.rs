@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::build::{BuildError, BuildOptions, build, componentize};
 use crate::client_gen::error::ClientGenError;
-use crate::client_gen::{Options, from_path};
+use crate::client_gen::{Options, from_path, signatures};
 use crate::failure::Failure;
 use crate::language::Language;
 use crate::print::{say, warn};
@@ -60,7 +60,13 @@ pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
         let component = componentize(dir).map_err(|e| message(&e))?;
         (component, dir.with_extension("component.wasm"))
     } else {
-        let options = BuildOptions { target_dir: target_dir.clone() };
+        let wit = dir.join("wit");
+        let functions = if wit.is_dir() && !dir.join("Cargo.toml").exists() {
+            signatures(&wit).map_err(|e| message(&e))?
+        } else {
+            vec![]
+        };
+        let options = BuildOptions { target_dir: target_dir.clone(), functions };
         let built = build(dir, &options).map_err(|e| message(&with_reason(dir, &e)))?;
         (built.component, dir.join(file_name(&built.path)))
     };
