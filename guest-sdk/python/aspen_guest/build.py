@@ -1,43 +1,99 @@
-"""Makes the component, and the types of `wit/` for tests and editors. `aspen build` runs this.
+"""Builds the component, and the bindings of `wit/` for tests and editors. `aspen build` runs this.
 
-Installs componentize-py with pip the first time, in `.venv`, in the version of `requirements.txt`. Prints the path of the
-component. `--stub-wasi`: whatever of Python's library needs a clock, chance, files or a network traps when called.
+The compiler lives in `.venv`. The packages of `requirements.txt` live in
+`build/lib/site-packages`, which is installed again whenever the requirements change. The component
+gets those packages and no others. Prints the path of the component.
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 import venv
 from pathlib import Path
 
+# Pinned here, not by the project: the SDK depends on this version's interpreter and bindings.
+COMPILER_VERSION = "0.25.1"
+
 ROOT = Path(__file__).resolve().parent.parent
-TOOLS = ROOT / ".venv/bin"
-
-
-def run(*command: object) -> None:
-    # The cause is in the first lines, not in the places of the compiler.
-    environment = {**os.environ, "RUST_BACKTRACE": "0"}
-    done = subprocess.run([str(word) for word in command], cwd=ROOT, stdout=sys.stderr, env=environment)
-    if done.returncode != 0:
-        sys.exit(done.returncode)
+BUILD = ROOT / "build"
+VENV = ROOT / ".venv"
+PIP = [VENV / "bin/python", "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
 
 
 def main() -> None:
     if sys.version_info < (3, 11):
         sys.exit("Python 3.11 or later is needed")
-    if not (TOOLS / "componentize-py").exists():
-        print("installing componentize-py in .venv", file=sys.stderr)
-        venv.create(ROOT / ".venv", with_pip=True)
-        run(TOOLS / "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement", "requirements.txt")
-    world = next(file.stem for file in (ROOT / "wit").glob("*.wit"))
-    component = ROOT / "build" / f"{world}.component.wasm"
-    shutil.rmtree(ROOT / "build", ignore_errors=True)
-    componentize = [TOOLS / "componentize-py", "--quiet", "--wit-path", "wit", "--world", world]
-    print(f"building {world} with the interpreter: some seconds", file=sys.stderr)
-    run(*componentize, "bindings", "build/bindings")
-    run(*componentize, "componentize", "--stub-wasi", "app", "--output", component)
+    functions = os.environ.get("ASPEN_FUNCTIONS") or sys.exit("run `aspen build` instead")
+    BUILD.mkdir(exist_ok=True)
+    (BUILD / "functions.json").write_text(functions, encoding="utf-8")
+    install_compiler()
+    install_packages()
+    wit = "\n".join(file.read_text(encoding="utf-8") for file in (ROOT / "wit").glob("*.wit"))
+    world = re.findall(r"^\s*world\s+%?([\w-]+)", wit, re.MULTILINE)[0]
+    component = BUILD / f"{world}.component.wasm"
+    compiler = [VENV / "bin/componentize-py", "--quiet", "--wit-path", "wit", "--world", world]
+    print(f"building {world} with the Python interpreter", file=sys.stderr)
+    shutil.rmtree(BUILD / "bindings", ignore_errors=True)
+    run(*compiler, "bindings", "build/bindings")
+    # componentize-py packs the `site-packages` below VIRTUAL_ENV, or else the machine's.
+    arguments = ["componentize", "--stub-wasi", "aspen_guest._entry", "--output", component]
+    run(*compiler, *arguments, VIRTUAL_ENV=str(BUILD))
     print(component)
 
 
-main()
+def install_compiler() -> None:
+    if not any(VENV.glob(f"lib/*/site-packages/componentize_py-{COMPILER_VERSION}.dist-info")):
+        print("installing componentize-py in .venv", file=sys.stderr)
+        if not (VENV / "bin/pip").exists():
+            venv.create(VENV, with_pip=True)
+        run(*PIP, f"componentize-py=={COMPILER_VERSION}")
+    # Tests and editors that use `.venv` see the same modules as the component.
+    for site in VENV.glob("lib/*/site-packages"):
+        paths = "../../../../build/bindings\n../../../../build/lib/site-packages\n"
+        (site / "aspen.pth").write_text(paths)
+
+
+def install_packages() -> None:
+    packages, stamp = BUILD / "lib/site-packages", BUILD / "requirements.installed"
+    wanted = requirements(ROOT / "requirements.txt", set())
+    # A local directory or file can change while its line stays the same.
+    is_local = any(re.match(r"\.|/|-e|--editable|.*\bfile:", line) for line in wanted)
+    text = "\n".join(wanted)
+    if packages.is_dir() and stamp.exists() and stamp.read_text() == text and not is_local:
+        return
+    stamp.unlink(missing_ok=True)
+    shutil.rmtree(packages, ignore_errors=True)
+    packages.mkdir(parents=True)
+    if wanted:
+        print("installing requirements.txt", file=sys.stderr)
+        run(*PIP, "--no-compile", "--target", packages, "--requirement", "requirements.txt")
+    stamp.write_text(text)
+
+
+def requirements(file: Path, seen: set[Path]) -> list[str]:
+    """Returns the lines of a requirements file and of the files that it includes."""
+    if file in seen or not file.is_file():
+        return []
+    seen.add(file)
+    lines = []
+    for line in file.read_text(encoding="utf-8").splitlines():
+        if line := re.sub(r"(^|\s)#.*", "", line).strip():
+            lines.append(line)
+        if included := re.fullmatch(r"(?:-r|-c|--requirement|--constraint)[\s=]*(.+)", line):
+            lines += requirements((file.parent / included[1]).resolve(), seen)
+    return lines
+
+
+def run(*command: object, **variables: str) -> None:
+    # The compiler's own backtrace would bury the cause.
+    environment = {**os.environ, "RUST_BACKTRACE": "0", **variables}
+    words = [str(word) for word in command]
+    done = subprocess.run(words, cwd=ROOT, stdout=sys.stderr, env=environment)
+    if done.returncode != 0:
+        sys.exit(done.returncode)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,15 +1,18 @@
-"""The facts that the log entry gives a call: revision, time, chance, caller.
+"""What the log entry gives a call: revision, timestamp, random seed and caller.
 
-Every replica sees the same. In a native test the values come from `aspen_guest.testing.Harness`.
+Every replica sees the same values. In a test they come from `aspen_guest.testing.Harness`.
 """
 
+from functools import cache
 from random import Random
 
 from wit_world.imports import context as _host
 
+from ._arguments import wrong_type
+
 
 def revision() -> int:
-    """Returns the revision that this call's writes will have."""
+    """Returns the revision that this call's writes will have. Faults in a cross-shard call."""
     return _host.revision()
 
 
@@ -19,16 +22,18 @@ def time_ms() -> int:
 
 
 def seed() -> int:
-    """Returns a random number of 64 bits that the leader drew for this entry. Derive all chance from it."""
+    """Returns a random number of 64 bits that the leader drew for this entry."""
     return _host.seed()
 
 
+@cache
 def random() -> Random:
-    """Returns a source of chance that begins with `seed`. Nothing drawn is a secret.
+    """Returns the call's random generator, the same object each time.
 
-    The module `random` draws the same in every call: its state is that of the build.
+    It derives from `seed`, as `random`, `secrets`, `uuid` and `os.urandom` do. Anyone who can read
+    the log can compute the values, so none of them is a secret.
     """
-    return Random(seed())
+    return Random()
 
 
 def caller() -> bytes:
@@ -48,4 +53,7 @@ def roles() -> list[str]:
 
 def log(line: str) -> None:
     """Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes of each."""
-    _host.log(line)
+    if not isinstance(line, str):
+        raise wrong_type("line", "str", line)
+    # A lone surrogate would trap.
+    _host.log(line.encode(errors="backslashreplace").decode())

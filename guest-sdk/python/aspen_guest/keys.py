@@ -7,9 +7,9 @@ of one tag are on one shard, and sort by their parts from left to right. The SDK
 
 from __future__ import annotations
 
-from typing import Union
+from ._arguments import Bytes, to_bytes, to_int, wrong_type
 
-Part = Union[bytes, str, int, bool]
+Part = bytes | str | int | bool
 
 _BYTES, _TEXT, _ZERO, _FALSE, _TRUE = 0x01, 0x02, 0x14, 0x26, 0x27
 
@@ -17,10 +17,13 @@ _BYTES, _TEXT, _ZERO, _FALSE, _TRUE = 0x01, 0x02, 0x14, 0x26, 0x27
 class Key(bytes):
     """A key made of a tag and parts, or the start of such keys."""
 
+    def __new__(cls, key: Bytes) -> Key:
+        return super().__new__(cls, to_bytes("key", key))
+
     @classmethod
-    def tagged(cls, tag: bytes | str) -> Key:
+    def tagged(cls, tag: Bytes) -> Key:
         """Returns the key of a tag alone, to add parts to. A tag is not empty and has no `}`."""
-        tag = tag.encode() if isinstance(tag, str) else tag
+        tag = to_bytes("tag", tag)
         if not tag or b"}" in tag:
             raise ValueError("a tag is not empty and has no }")
         return cls(b"{" + tag + b"}")
@@ -32,6 +35,7 @@ class Key(bytes):
 
 def parts(key: bytes) -> tuple[bytes, list[Part]]:
     """Returns the tag of a key, and its parts. Raises `ValueError` if the key is not made of parts."""
+    key = to_bytes("key", key)
     close = key.find(b"}")
     if key[:1] != b"{" or close < 2:
         raise ValueError("key has no tag in front")
@@ -47,12 +51,13 @@ def _encode(part: Part) -> bytes:
     if isinstance(part, bool):
         return bytes([_TRUE if part else _FALSE])
     if isinstance(part, int):
-        if not -(1 << 63) <= part < 1 << 64:
-            raise ValueError(f"{part} has more than 64 bits")
+        to_int("key part", part, -(1 << 63), (1 << 64) - 1)
         size = (abs(part).bit_length() + 7) // 8
         # A negative one is the complement of its amount, so that a greater amount sorts lower.
         shown = part if part >= 0 else part + (1 << 8 * size) - 1
         return bytes([_ZERO + size if part >= 0 else _ZERO - size]) + shown.to_bytes(size, "big")
+    if not isinstance(part, Bytes):
+        raise wrong_type("key part", "bytes, str, int or bool", part)
     code, string = (_TEXT, part.encode()) if isinstance(part, str) else (_BYTES, bytes(part))
     return bytes([code]) + string.replace(b"\0", b"\0\xff") + b"\0"
 

@@ -2,18 +2,19 @@
 
 A call sees its own writes, and nothing of calls that come later. A key is 1 to 1,024 bytes, a value up to 1 MiB. A call
 that breaks a limit, or uses a key of another shard, ends at once and keeps nothing that it wrote. Text, as a key or a
-value, counts as UTF-8.
+value, counts as UTF-8. An argument of any other type raises `TypeError`.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Iterator
-from typing import Any, Union
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 from wit_world.imports import store as _host
 from wit_world.imports.store import Entry, Page, Versioned
 
+from . import formats
+from ._arguments import Bytes, to_bool, to_bytes, to_int, wrong_type
 from .keys import Key
 
 __all__ = [
@@ -24,19 +25,19 @@ __all__ = [
     "delete",
     "exists",
     "get",
+    "get_as",
     "get_json",
     "get_many",
     "get_u64",
     "get_versioned",
     "prefix_iter",
     "put",
+    "put_as",
     "put_json",
     "put_u64",
     "range",
     "scan",
 ]
-
-Bytes = Union[bytes, str]
 
 _PAGE_FIRST, _PAGE_MAX = 4, 1000
 
@@ -52,34 +53,44 @@ def get(key: Bytes) -> bytes | None:
 
 def get_versioned(key: Bytes) -> Versioned | None:
     """Returns the value of a key with its history, if the key exists."""
-    return _host.get(_bytes(key))
+    return _host.get(to_bytes("key", key))
 
 
 def get_many(keys: Iterable[Bytes]) -> list[Versioned | None]:
     """Returns the values of up to 1,024 keys, in the order of the keys."""
-    return _host.get_many([_bytes(key) for key in keys])
+    if isinstance(keys, Bytes):
+        raise wrong_type("keys", "a list of keys", keys)
+    return _host.get_many([to_bytes("key", key) for key in keys])
 
 
 def exists(key: Bytes) -> bool:
     """Returns true if a key exists. This is cheaper than reading its value."""
-    return _host.exists(_bytes(key))
+    return _host.exists(to_bytes("key", key))
 
 
 def put(key: Bytes, value: Bytes) -> None:
     """Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values."""
-    _written.append(_bytes(key))
-    _host.put(_bytes(key), _bytes(value))
+    key = to_bytes("key", key)
+    _host.put(key, to_bytes("value", value))
+    _written.append(key)
 
 
 def delete(key: Bytes) -> bool:
     """Removes a key. Returns true if the key existed."""
-    _written.append(_bytes(key))
-    return _host.delete(_bytes(key))
+    key = to_bytes("key", key)
+    _written.append(key)
+    return _host.delete(key)
 
 
-def scan(start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False, limit: int = _PAGE_MAX) -> Page:
-    """Returns a page of the keys from `start` (included; empty: the first) to `end` (excluded; `None`: the last)."""
-    return _host.scan(_bytes(start), None if end is None else _bytes(end), reverse, limit)
+def scan(
+    start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False, limit: int = _PAGE_MAX
+) -> Page:
+    """Returns a page of the keys from `start` (included) to `end` (excluded; `None`: unbounded).
+
+    The range must lie within one `{tag}`, or the call faults. A cross-shard call may scan any.
+    """
+    limit = to_int("limit", limit, 0, (1 << 32) - 1)
+    return _host.scan(*_bounds(start, end), to_bool("reverse", reverse), limit)
 
 
 def range(start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False) -> Iterator[Entry]:
@@ -87,7 +98,10 @@ def range(start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False
 
     Fetches pages as it goes. A loop may write and delete keys. Bound a loop over data that grows: fuel is limited.
     """
-    first, beyond = _bytes(start), None if end is None else _bytes(end)
+    return _entries(*_bounds(start, end), to_bool("reverse", reverse))
+
+
+def _entries(first: bytes, beyond: bytes | None, reverse: bool) -> Iterator[Entry]:
     limit = _PAGE_FIRST
     while True:
         page, seen = _host.scan(first, beyond, reverse, limit), len(_written)
@@ -111,39 +125,57 @@ def range(start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False
 
 def prefix_iter(prefix: Bytes, *, reverse: bool = False) -> Iterator[Entry]:
     """Returns the keys that begin with `prefix`, as `range` does."""
-    begin = _bytes(prefix)
+    begin = to_bytes("prefix", prefix)
     stem = begin.rstrip(b"\xff")
     return range(begin, stem[:-1] + bytes([stem[-1] + 1]) if stem else None, reverse=reverse)
 
 
 def below(key: Key, *, reverse: bool = False) -> Iterator[Entry]:
     """Returns the keys that have the parts of `key` and at least one more, as `range` does."""
-    return range(key + b"\0", key + b"\xff", reverse=reverse)
+    begin = to_bytes("key", key)
+    return range(begin + b"\0", begin + b"\xff", reverse=reverse)
 
 
-def get_u64(key: Bytes) -> int | None:
-    """Returns the number that `put_u64` wrote. Any other value ends the call."""
-    value = get(key)
-    if value is not None and len(value) != 8:
-        raise ValueError(f"value of {key!r} is no number of 8 bytes")
-    return None if value is None else int.from_bytes(value, "little")
+def get_as(key: Bytes) -> Any:
+    """Returns the record that `put_as` of any SDK wrote; `None` if the key does not exist."""
+    return _get_decoded(key, "a record", formats.decode_record)
 
 
-def put_u64(key: Bytes, number: int) -> None:
-    """Keeps a number from 0 to 2^64 - 1 as 8 bytes, little endian."""
-    put(key, number.to_bytes(8, "little"))
+def put_as(key: Bytes, value: Any) -> None:
+    """Stores a record: int, float, str, bytes, bool, None, and lists and dicts of those.
+
+    Any other type raises `TypeError`, because it would not be read back as written.
+    """
+    put(key, formats.encode_record(value))
 
 
 def get_json(key: Bytes) -> Any:
-    """Returns a value that is JSON; `None` if the key does not exist."""
-    value = get(key)
-    return None if value is None else json.loads(value)
+    """Returns a JSON value; `None` if the key does not exist."""
+    return _get_decoded(key, "JSON", formats.decode_json)
 
 
 def put_json(key: Bytes, value: Any) -> None:
-    """Keeps a value as JSON."""
-    put(key, json.dumps(value, ensure_ascii=False, separators=(",", ":")))
+    """Stores a value as JSON. NaN, infinity, tuples and keys that are not str are refused."""
+    put(key, formats.encode_json(value))
 
 
-def _bytes(given: Bytes) -> bytes:
-    return given.encode() if isinstance(given, str) else bytes(given)
+def get_u64(key: Bytes) -> int | None:
+    """Returns the number that `put_u64` wrote. A value of another length raises `ValueError`."""
+    return _get_decoded(key, "a u64", formats.decode_u64)
+
+
+def put_u64(key: Bytes, number: int) -> None:
+    """Stores a number from 0 to 2^64 - 1 as 8 little-endian bytes."""
+    put(key, formats.encode_u64(number))
+
+
+def _get_decoded(key: Bytes, expected: str, decode: Callable[[bytes], Any]) -> Any:
+    value = get(key)
+    try:
+        return None if value is None else decode(value)
+    except ValueError as error:
+        raise ValueError(f"value of {key!r} is not {expected}: {error}") from None
+
+
+def _bounds(start: Bytes, end: Bytes | None) -> tuple[bytes, bytes | None]:
+    return to_bytes("start", start), None if end is None else to_bytes("end", end)

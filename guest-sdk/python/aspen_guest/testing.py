@@ -1,226 +1,239 @@
-"""A shard in memory, to test functions with `python3 -m unittest` or pytest, without a node.
+"""Tests a function's built component in the engine that a node uses. Run tests with `aspen test`.
 
-Has the rules of a real call. The function sees its own writes. Its return applies them at one new revision, an exception
-throws them away. The limits on keys, values and writes hold. All keys of a call have one tag, for keys of other tags may
-live on other shards. Leaves out fuel and memory: for those run the component on a node.
+    shard = Harness()
+    assert shard.call("add", "hits", 2) == 2
+    assert shard.get_u64("hits") == 2
+
+Calls have real fuel, memory limits and tag rules. Arguments and results are the types of
+`wit_world`. The harness holds the keys and sends them with each call (docs/design/aspen-test.md).
 """
 
-from __future__ import annotations
-
-import sys
+import functools
+import json
+import os
+import socket
+import struct
 from collections.abc import Callable
-from pathlib import Path
-from typing import ParamSpec, TypeVar
+from typing import Any
 
-_BINDINGS = Path(__file__).resolve().parent.parent / "build/bindings"
-if not (_BINDINGS / "wit_world").exists():
-    raise ImportError("the types of wit/ are not there yet: run `aspen build` first")
-sys.path.insert(0, str(_BINDINGS))
+from componentize_py_types import Err, Some
+from wit_world.imports.store import Entry, Versioned
 
-from wit_world.imports import context as _context  # noqa: E402
-from wit_world.imports import store as _store  # noqa: E402
-from wit_world.imports.store import Entry, Page, Versioned  # noqa: E402
+from . import formats
+from ._arguments import Bytes, to_bytes
+from ._wit import INTEGERS, Function, Type
 
-KEY_BYTES_MAX = 1024
-VALUE_BYTES_MAX = 1 << 20
-WRITES_MAX = 1024
-WRITES_BYTES_MAX = 4 << 20
-KEYS_ASKED_MAX = 1024
-PAGE_ENTRIES_MAX = 1000
-PAGE_BYTES = 1 << 20
-LOG_LINES_MAX = 64
-LOG_LINE_BYTES_MAX = 256
+__all__ = ["Fault", "Harness"]
 
-P = ParamSpec("P")
-T = TypeVar("T")
+_COUNTERS = ("version", "create_revision", "mod_revision")
 
 
-class CallEnded(BaseException):
-    """A node would end the call here. As on a node, the function cannot go on: `except Exception` does not catch this."""
+class Fault(Exception):
+    """The call faulted and wrote nothing. The message is the one that a cluster returns."""
 
 
 class Harness:
-    """A shard in memory. At first it is empty: revision 0, time 0, seed 0, an all-zero caller."""
+    """A shard that starts empty, at revision 0 and time 0. Set its attributes between calls."""
 
-    def __init__(self, *, across: bool = False) -> None:
-        """With `across` calls may use keys of any tag, as a call with `--across` does."""
+    def __init__(self, *, cross_shard: bool = False) -> None:
+        """With `cross_shard`, a call may use keys of any tag."""
         self.revision = 0
         self.time_ms = 0
         self.seed = 0
+        """The seed of the next call. It increases with each call, so random values differ."""
         self.caller = bytes(32)
         self.principal: str | None = None
         self.roles: list[str] = []
         self.log: list[str] = []
         """The lines that the last call logged."""
-        self._is_across = across
+        self.fuel = 0
+        """The fuel that the last call used."""
+        self._cross_shard = cross_shard
         self._records: dict[bytes, Versioned] = {}
-        self._writes: dict[bytes, bytes | None] = {}
-        self._first_key: bytes | None = None
 
-    def call(self, function: Callable[P, T], *args: P.args, **named: P.kwargs) -> T:
-        """Calls a function as a node does, and applies its writes unless it raises."""
-        global _running
-        if _running is not None:
-            raise RuntimeError("a function cannot call another one through the harness")
-        self.log, self._writes, self._first_key = [], {}, None
-        _running = self
-        try:
-            result = function(*args, **named)
-            self._commit()
-        finally:
-            self._writes, _running = {}, None
-        return result
+    def call(self, name: str, /, *args: Any) -> Any:
+        """Calls an export by its Python or WIT name, applies its writes and returns its result.
 
-    def put(self, key: bytes | str, value: bytes | str) -> None:
-        """Writes a key in a commit of its own."""
-        self.call(_put, _to_bytes(key), _to_bytes(value))
+        Raises `Err` if the function returns an error, and `Fault` if it faults.
+        """
+        function = _function(name)
+        if len(args) != len(function.params):
+            raise TypeError(f"{name} takes {len(function.params)} arguments, not {len(args)}")
+        for (param, ty), value in zip(function.params.items(), args):
+            ty.check(value, f"argument {param}")
+        response = _request(
+            op="call",
+            function=function.wit_name,
+            args=list(map(_encode, function.params.values(), args)),
+            records=[_encode_record(key, item) for key, item in self._records.items()],
+            revision=str(self.revision),
+            time_ms=str(self.time_ms),
+            seed=str(self.seed),
+            caller=self.caller.hex(),
+            principal=self.principal,
+            roles=sorted(self.roles),
+            cross_shard=self._cross_shard,
+        )
+        self._apply(response)
+        if response["fault"] is not None:
+            fault = Fault(response["fault"])
+            for line in self.log:
+                fault.add_note(f"log: {line}")
+            raise fault
+        result = response["result"]
+        if function.error is None:
+            return _decode(function.result, result)
+        if result["tag"] == "err":
+            raise Err(_decode(function.error, result.get("val")))
+        return _decode(function.result, result.get("val"))
 
-    def get(self, key: bytes | str) -> bytes | None:
+    def get_versioned(self, key: Bytes) -> Versioned | None:
+        """Returns the value of a key with its version and revisions."""
+        return self._records.get(to_bytes("key", key))
+
+    def get(self, key: Bytes) -> bytes | None:
         """Returns the value of a key."""
-        found = self.get_versioned(key)
-        return None if found is None else found.value
+        return self._get(key, bytes)
 
-    def get_versioned(self, key: bytes | str) -> Versioned | None:
-        """Returns the value of a key with its history."""
-        return self._records.get(_to_bytes(key))
+    def get_as(self, key: Bytes) -> Any:
+        """Reads a value as `store.get_as` does."""
+        return self._get(key, formats.decode_record)
 
-    def scan(self, prefix: bytes | str = b"") -> list[Entry]:
+    def get_json(self, key: Bytes) -> Any:
+        """Reads a value as `store.get_json` does."""
+        return self._get(key, formats.decode_json)
+
+    def get_u64(self, key: Bytes) -> int | None:
+        """Reads a value as `store.get_u64` does."""
+        return self._get(key, formats.decode_u64)
+
+    def scan(self, prefix: Bytes = b"") -> list[Entry]:
         """Returns all keys that begin with `prefix`, in order."""
-        begin = _to_bytes(prefix)
-        return [Entry(key, self._records[key]) for key in sorted(self._records) if key.startswith(begin)]
+        begin = to_bytes("prefix", prefix)
+        keys = sorted(key for key in self._records if key.startswith(begin))
+        return [Entry(key, self._records[key]) for key in keys]
 
-    def _commit(self) -> None:
-        if self._writes:
-            changed = {key: self._seen(key) for key in self._writes}
-            for key, record in changed.items():
-                if record is None:
-                    self._records.pop(key, None)
-                else:
-                    self._records[key] = record
-            self.revision += 1
+    def put(self, key: Bytes, value: Bytes) -> None:
+        """Writes a key in a commit of its own."""
+        key, value = to_bytes("key", key), to_bytes("value", value)
+        self.revision += 1
+        old = self._records.get(key) or Versioned(b"", 0, self.revision, 0)
+        self._records[key] = Versioned(value, old.version + 1, old.create_revision, self.revision)
 
-    def _touch(self, key: bytes) -> None:
-        """Notes that the call uses a key."""
-        if self._first_key is None:
-            self._first_key = key
-        if not self._is_across and _tag(key) != _tag(self._first_key):
-            raise CallEnded(
-                f"key {key!r} has another tag than {self._first_key!r}, which the call used before: they may live on "
-                "different shards. Give both one {tag}, or test calls across shards: Harness(across=True)"
-            )
+    def put_as(self, key: Bytes, value: Any) -> None:
+        """Writes a value as `store.put_as` does."""
+        self.put(key, formats.encode_record(value))
 
-    def _seen(self, key: bytes) -> Versioned | None:
-        """Returns a key as the running call sees it."""
-        stored = self._records.get(key)
-        if key not in self._writes:
-            return stored
-        value, revision = self._writes[key], self.revision + 1
-        if value is None:
+    def put_json(self, key: Bytes, value: Any) -> None:
+        """Writes a value as `store.put_json` does."""
+        self.put(key, formats.encode_json(value))
+
+    def put_u64(self, key: Bytes, number: int) -> None:
+        """Writes a value as `store.put_u64` does."""
+        self.put(key, formats.encode_u64(number))
+
+    def _get(self, key: Bytes, decode: Callable[[bytes], Any]) -> Any:
+        found = self.get_versioned(key)
+        return None if found is None else decode(found.value)
+
+    def _apply(self, response: dict[str, Any]) -> None:
+        self.log, self.fuel = response["log"], response["fuel"]
+        self.revision = int(response["revision"])
+        self.seed = (self.seed + 1) % (1 << 64)
+        for key in response["deleted"]:
+            self._records.pop(bytes.fromhex(key), None)
+        for record in response["written"]:
+            counters = [int(record[name]) for name in _COUNTERS]
+            item = Versioned(bytes.fromhex(record["value"]), *counters)
+            self._records[bytes.fromhex(record["key"])] = item
+
+
+def _request(**request: Any) -> dict[str, Any]:
+    path = os.environ.get("ASPEN_TEST_SOCKET")
+    if path is None:
+        raise RuntimeError("the harness needs the engine: run the tests with `aspen test`")
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(path)
+        connection.sendall(json.dumps(request).encode() + b"\n")
+        with connection.makefile("rb") as lines:
+            response = json.loads(lines.readline())
+    if "refused" in response:
+        raise ValueError(response["refused"])
+    return response
+
+
+@functools.cache
+def _function(name: str) -> Function:
+    functions = [Function(signature) for signature in _request(op="describe")["functions"]]
+    for function in functions:
+        if name in (function.name, function.wit_name):
+            return function
+    exports = ", ".join(function.name for function in functions)
+    raise ValueError(f"no function is named {name!r}; the exports are {exports}")
+
+
+def _encode_record(key: bytes, item: Versioned) -> dict[str, str]:
+    counters = {name: str(getattr(item, name)) for name in _COUNTERS}
+    return {"key": key.hex(), "value": item.value.hex(), **counters}
+
+
+def _encode(ty: Type, value: Any) -> Any:
+    match ty.kind:
+        case kind if kind in INTEGERS:
+            return str(int(value))
+        case "F32" | "F64":
+            return struct.pack(">d", value).hex()
+        case "Bytes":
+            return value.hex()
+        case "List":
+            return [_encode(ty.parts[0], item) for item in value]
+        case "Tuple":
+            return list(map(_encode, ty.parts, value))
+        case "Record":
+            fields = [getattr(value, field) for field in ty.cls.__match_args__]
+            return dict(zip(ty.names, map(_encode, ty.parts, fields)))
+        case "Enum":
+            return ty.names[value.value]
+        case "Flags":
+            return [name for bit, name in enumerate(ty.names) if value.value >> bit & 1]
+        case "Option" if value is None:
+            return {"tag": "none"}
+        case "Option":
+            return {"tag": "some", "val": _encode(ty.parts[0], value.value if ty.cls else value)}
+        case "Variant" | "Result":
+            index = ty.cases.index(type(value))
+            if ty.parts[index].kind == "Unit":
+                return {"tag": ty.names[index]}
+            return {"tag": ty.names[index], "val": _encode(ty.parts[index], value.value)}
+    return value
+
+
+def _decode(ty: Type, value: Any) -> Any:
+    match ty.kind:
+        case kind if kind in INTEGERS:
+            return int(value)
+        case "F32" | "F64":
+            return struct.unpack(">d", bytes.fromhex(value))[0]
+        case "Bytes":
+            return bytes.fromhex(value)
+        case "List":
+            return [_decode(ty.parts[0], item) for item in value]
+        case "Tuple":
+            return tuple(map(_decode, ty.parts, value))
+        case "Record":
+            return ty.cls(*map(_decode, ty.parts, [value[name] for name in ty.names]))
+        case "Enum":
+            return ty.cls(ty.names.index(value))
+        case "Flags":
+            return ty.cls(sum(1 << ty.names.index(name) for name in value))
+        case "Option" if value["tag"] == "none":
             return None
-        if stored is None:
-            return Versioned(value, 1, revision, revision)
-        return Versioned(value, stored.version + 1, stored.create_revision, revision)
-
-    def _write(self, key: bytes, value: bytes | None) -> None:
-        self._writes[key] = value
-        if len(self._writes) > WRITES_MAX:
-            raise CallEnded(f"a call writes at most {WRITES_MAX} keys")
-        if sum(len(key) + len(value or b"") for key, value in self._writes.items()) > WRITES_BYTES_MAX:
-            raise CallEnded(f"a call writes at most {WRITES_BYTES_MAX} bytes")
-
-
-_running: Harness | None = None
-
-
-def _shard() -> Harness:
-    if _running is None:
-        raise RuntimeError("store and context work inside of Harness.call")
-    return _running
-
-
-def _to_bytes(given: bytes | str) -> bytes:
-    return given.encode() if isinstance(given, str) else given
-
-
-def _tag(key: bytes) -> bytes:
-    """Returns the part of a key that decides its shard: the first braced part that is not empty, or the whole key."""
-    begin = key.find(b"{") + 1
-    end = key.find(b"}", begin) if begin else -1
-    return key[begin:end] if end > begin else key
-
-
-def _check(key: bytes) -> None:
-    if not isinstance(key, bytes):
-        raise CallEnded(f"a key is bytes, not {type(key).__name__}")
-    if not 1 <= len(key) <= KEY_BYTES_MAX:
-        raise CallEnded(f"key is {len(key)} bytes, allowed are 1 to {KEY_BYTES_MAX}")
-    _shard()._touch(key)
-
-
-# The host functions, on the shard of the call that runs.
-
-
-def _get(key: bytes) -> Versioned | None:
-    _check(key)
-    return _shard()._seen(key)
-
-
-def _get_many(keys: list[bytes]) -> list[Versioned | None]:
-    if len(keys) > KEYS_ASKED_MAX:
-        raise CallEnded(f"at most {KEYS_ASKED_MAX} keys are read at once")
-    return [_get(key) for key in keys]
-
-
-def _exists(key: bytes) -> bool:
-    return _get(key) is not None
-
-
-def _scan(start: bytes, end: bytes | None, reverse: bool, limit: int) -> Page:
-    shard, page, size = _shard(), Page([], False), 0
-    for key in sorted({*shard._records, *shard._writes}, reverse=reverse):
-        item = shard._seen(key) if key >= start and (end is None or key < end) else None
-        if item is None:
-            continue
-        if len(page.entries) == min(limit, PAGE_ENTRIES_MAX) or size > PAGE_BYTES:
-            page.more = True
-            break
-        size += len(key) + len(item.value)
-        shard._touch(key)
-        page.entries.append(Entry(key, item))
-    return page
-
-
-def _put(key: bytes, value: bytes) -> None:
-    _check(key)
-    if not isinstance(value, bytes):
-        raise CallEnded(f"a value is bytes, not {type(value).__name__}")
-    if len(value) > VALUE_BYTES_MAX:
-        raise CallEnded(f"value is {len(value)} bytes, limit is {VALUE_BYTES_MAX}")
-    _shard()._write(key, value)
-
-
-def _delete(key: bytes) -> bool:
-    existed, shard = _exists(key), _shard()
-    if key in shard._records:
-        shard._write(key, None)
-    else:
-        # Nothing was stored before this call: there is nothing left to write.
-        shard._writes.pop(key, None)
-    return existed
-
-
-def _log(line: str) -> None:
-    log = _shard().log
-    if len(log) < LOG_LINES_MAX:
-        log.append(line.encode()[:LOG_LINE_BYTES_MAX].decode(errors="ignore"))
-
-
-for _function in (_get, _get_many, _exists, _scan, _put, _delete):
-    setattr(_store, _function.__name__[1:], _function)
-_context.revision = lambda: _shard().revision + 1
-_context.time_ms = lambda: _shard().time_ms
-_context.seed = lambda: _shard().seed
-_context.caller = lambda: _shard().caller
-_context.principal = lambda: _shard().principal
-_context.roles = lambda: sorted(_shard().roles)
-_context.log = _log
+        case "Option":
+            inner = _decode(ty.parts[0], value["val"])
+            return Some(inner) if ty.cls else inner
+        case "Variant" | "Result":
+            index = ty.names.index(value["tag"])
+            if ty.kind == "Variant" and ty.parts[index].kind == "Unit":
+                return ty.cases[index]()
+            return ty.cases[index](_decode(ty.parts[index], value.get("val")))
+    return value

@@ -5,32 +5,36 @@ use super::template::{Template, WIT_WITH_IMPORTS};
 /// The package `aspen_guest`.
 const SDK: &[(&str, &str)] = &[
     ("__init__.py", include_str!("../../../../guest-sdk/python/aspen_guest/__init__.py")),
+    ("_arguments.py", include_str!("../../../../guest-sdk/python/aspen_guest/_arguments.py")),
+    ("_entry.py", include_str!("../../../../guest-sdk/python/aspen_guest/_entry.py")),
+    ("_sandbox.py", include_str!("../../../../guest-sdk/python/aspen_guest/_sandbox.py")),
+    ("_wit.py", include_str!("../../../../guest-sdk/python/aspen_guest/_wit.py")),
     ("build.py", include_str!("../../../../guest-sdk/python/aspen_guest/build.py")),
     ("context.py", include_str!("../../../../guest-sdk/python/aspen_guest/context.py")),
+    ("formats.py", include_str!("../../../../guest-sdk/python/aspen_guest/formats.py")),
     ("keys.py", include_str!("../../../../guest-sdk/python/aspen_guest/keys.py")),
-    ("logged.py", include_str!("../../../../guest-sdk/python/aspen_guest/logged.py")),
     ("store.py", include_str!("../../../../guest-sdk/python/aspen_guest/store.py")),
     ("testing.py", include_str!("../../../../guest-sdk/python/aspen_guest/testing.py")),
 ];
 
-const REQUIREMENTS: &str = include_str!("../../../../examples/bank-py/requirements.txt");
+const REQUIREMENTS: &str =
+    "# Pure-Python packages that the function imports. `aspen build` installs and packs them.\n";
 
-/// Tells tools where the types of the world are.
+/// Points type checkers to the bindings and the packages.
 const PROJECT: &str = r#"[tool.mypy]
 mypy_path = "build/bindings"
+python_executable = ".venv/bin/python"
 
 [tool.pyright]
-extraPaths = ["build/bindings"]
+extraPaths = ["build/bindings", "build/lib/site-packages"]
 "#;
 
-const CODE: &str = r#""""A counter for each name. Build with `aspen build`, upload the result, call `add`."""
+const CODE: &str = r#""""A counter for each name. Test it with `aspen test`, upload it, call `add`."""
 
-import aspen_guest
 import wit_world
 from aspen_guest import Err, store
 
 
-@aspen_guest.logged
 class WitWorld(wit_world.WitWorld):
     def add(self, name: str, amount: int) -> int:
         total = (store.get_u64(name) or 0) + amount
@@ -44,22 +48,21 @@ const TESTS: &str = r#"import unittest
 
 from aspen_guest import Err
 from aspen_guest.testing import Harness
-from app import WitWorld
 
 
 class CounterTest(unittest.TestCase):
     def setUp(self) -> None:
-        self.shard, self.counter = Harness(), WitWorld()
+        self.shard = Harness()
 
     def test_counter_adds_up(self) -> None:
-        self.assertEqual(self.shard.call(self.counter.add, "hits", 2), 2)
-        self.assertEqual(self.shard.call(self.counter.add, "hits", 3), 5)
+        self.assertEqual(self.shard.call("add", "hits", 2), 2)
+        self.assertEqual(self.shard.call("add", "hits", 3), 5)
 
     def test_overflow_changes_nothing(self) -> None:
-        self.shard.call(self.counter.add, "hits", 2)
+        self.shard.call("add", "hits", 2)
         with self.assertRaises(Err):
-            self.shard.call(self.counter.add, "hits", (1 << 64) - 1)
-        self.assertEqual(self.shard.call(self.counter.add, "hits", 0), 2)
+            self.shard.call("add", "hits", (1 << 64) - 1)
+        self.assertEqual(self.shard.get_u64("hits"), 2)
 "#;
 
 /// Returns the files of the function `name`.
@@ -80,7 +83,6 @@ pub(super) fn template(name: &str) -> Template {
         own: own.into(),
         sdk_folder: "aspen_guest",
         sdk: SDK,
-        test: "python3 -m unittest",
         component: format!("{name}.wasm"),
     }
 }

@@ -1,3 +1,76 @@
+"""Exports that the tests add to the project of `aspen new`."""
+
+import collections
+import contextlib
+import datetime
+import importlib.util
+import logging
+import os
+import random
+import secrets
+import sqlite3
+import struct
+import sys
+import time
+import uuid
+import warnings
+from collections.abc import Iterable
+from typing import Any
+
+import aspen_guest
+import pinned
+import wit_world
+from aspen_guest import Err, Key, context, store
+
+# Every environment has pip, but requirements.txt does not name it.
+SEES_PIP = importlib.util.find_spec("pip") is not None
+BUILD_TIME = time.time()
+UNSEEDED, SEEDED = random.Random(), random.Random(7)
+CALLS: list[int] = []
+
+
+@contextlib.contextmanager
+def managed() -> Any:
+    yield
+
+
+def run(code: str) -> Any:
+    """Runs statements and returns the value of the last line. One build serves any probe."""
+    *statements, last = code.split("\n")
+    scope = dict(globals())
+    exec("\n".join(statements), scope)
+    return eval(last, scope)
+
+
+class Probes:
+    def evaluate(self, code: str) -> str:
+        return repr(run(code))
+
+    def return_u8(self, code: str) -> Any:
+        return run(code)
+
+    def return_unit(self, code: str) -> Any:
+        return run(code)
+
+    def return_order(self, code: str) -> Any:
+        return run(code)
+
+    def same_u32(self, n: int) -> int:
+        return n
+
+    def same_s64(self, n: int) -> int:
+        return n
+
+    def echo(self, order: wit_world.Order, refuse: bool) -> wit_world.Order:
+        if refuse:
+            raise Err([order.state])
+        return order
+
+    def copy_values(self, format: str, keys: list[bytes]) -> None:
+        for key in keys:
+            value = getattr(store, f"get_{format}")(key)
+            store.put(key + b"/repr", repr(value))
+            getattr(store, f"put_{format}")(key + b"/copy", value)
 
     def tour(self, tag: str, step: int) -> str:
         tag = "{" + tag + "}"
@@ -29,7 +102,7 @@
                     store.put(tag + "cc", "ahead")
                     store.delete(tag + "c")
                     store.put(tag + "z", "behind")
-            page = store.scan(tag, limit=2)
+            page = store.scan(tag, tag + "~", limit=2)
             return " ".join([names(seen), names(page.entries), str(int(page.more)), show("b"), show("cc")])
         if step == 3:
             store.put(tag + "a", "lost")

@@ -1,0 +1,126 @@
+"""The module that componentize-py builds: `app.WitWorld`, with each export wrapped.
+
+Guarantees that a call begins with the entry's clock and seed, that its result fits the WIT type,
+and that an exception reaches the caller as the cause of the fault, with a traceback in the log.
+"""
+
+import gc
+import importlib
+import json
+import os
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from componentize_py_types import Err
+
+from . import _sandbox, context
+from ._wit import Function
+
+# A call cannot read a module's file, but the standard library imports some modules on first use.
+# If a module on the left is loaded, the build loads those on the right. Each costs memory, and so
+# fuel in every call.
+_LAZY_IMPORTS = {
+    "builtins": ["_pylong", "_strptime", "copy", "decimal", "heapq", "warnings"],
+    "encodings": [
+        f"encodings.{codec}"
+        for codec in "ascii cp1252 latin_1 raw_unicode_escape unicode_escape utf_8_sig "
+        "utf_16 utf_16_be utf_16_le utf_32 utf_32_be utf_32_le".split()
+    ],
+    "uuid": ["hashlib"],
+}
+
+# The innermost frames and exceptions that are logged. A call's log holds 64 lines.
+_FRAMES_MAX = 12
+_CAUSES_MAX = 3
+# Inspecting all 1,000 frames of a `RecursionError` would use up the call's fuel.
+_INSPECTED_FRAMES_MAX = 40
+
+_SDK = os.path.dirname(__file__) + "/"
+_PROJECT = os.path.dirname(os.path.dirname(__file__)) + "/"
+
+
+def _export(function: Function, method: Callable[..., Any]) -> Callable[..., Any]:
+    def call(*args: Any) -> Any:
+        _sandbox.begin_call()
+        try:
+            try:
+                result = method(*args)
+            except Err as error:
+                if function.error is None:
+                    raise
+                function.error.check(error.value, f"error of {function.name}")
+                # componentize-py does not recognize a subclass.
+                refusal = Err(error.value)
+            else:
+                function.result.check(result, f"result of {function.name}")
+                return result
+            finally:
+                _sandbox.flush_output()
+        except BaseException as error:
+            _log_fault(error)
+            # componentize-py prints the exception and traps. The cause must stay the last line.
+            sys.excepthook, sys.stderr = lambda *_: None, None
+            raise RuntimeError from None
+        raise refusal
+
+    return call
+
+
+def _frames(error: BaseException) -> list[tuple[str, int, str]]:
+    """Returns file, line and function of the innermost frames outside the SDK, outermost first."""
+    steps, step = [], error.__traceback__
+    while step is not None:
+        steps.append(step)
+        step = step.tb_next
+    frames = []
+    for step in steps[-_INSPECTED_FRAMES_MAX:]:
+        code = step.tb_frame.f_code
+        if not code.co_filename.startswith(_SDK):
+            frames.append((code.co_filename, step.tb_lineno, code.co_name))
+    return frames
+
+
+def _message(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:
+        return "<str() failed>"
+
+
+def _log_traceback(error: BaseException, causes: int) -> None:
+    # Not the `traceback` module: it would add its memory to every call, and has no source to show.
+    cause = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+    if cause is not None and causes > 0:
+        _log_traceback(cause, causes - 1)
+        context.log(f"{type(cause).__name__}: {_message(cause)}")
+    frames = _frames(error)[-_FRAMES_MAX:]
+    if frames:
+        context.log("Traceback (most recent call last):")
+    for file, line, name in frames:
+        context.log(f'  File "{file.removeprefix(_PROJECT)}", line {line}, in {name}')
+
+
+def _log_fault(error: BaseException) -> None:
+    _log_traceback(error, _CAUSES_MAX)
+    own = [frame for frame in _frames(error) if frame[0].startswith(_PROJECT)]
+    place = f" at {own[-1][0].removeprefix(_PROJECT)}:{own[-1][1]}" if own else ""
+    context.log(f"failed: {type(error).__name__}{place}: {_message(error)}")
+
+
+def _load() -> type:
+    world = importlib.import_module("app").WitWorld()
+    with open(_PROJECT + "build/functions.json", encoding="utf-8") as file:
+        functions = [Function(signature) for signature in json.load(file)]
+    exports = {it.name: staticmethod(_export(it, getattr(world, it.name))) for it in functions}
+    for module, needed in _LAZY_IMPORTS.items():
+        if module in sys.modules:
+            for name in needed:
+                importlib.import_module(name)
+    # Otherwise a full collection during a call spends fuel on every object of the build.
+    gc.collect()
+    gc.freeze()
+    return type("WitWorld", (), exports)
+
+
+WitWorld = _load()

@@ -1,0 +1,36 @@
+"""The component has the packages of requirements.txt and no others."""
+
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+import pinned
+from aspen_guest import build
+from aspen_guest.testing import Harness
+
+
+class BuildTest(unittest.TestCase):
+    def test_component_and_tests_have_the_pinned_version(self) -> None:
+        self.assertEqual(Harness().call("evaluate", "pinned.VERSION"), "'1.0'")
+        self.assertEqual(pinned.VERSION, "1.0")
+
+    def test_component_has_no_package_of_the_machine(self) -> None:
+        self.assertEqual(Harness().call("evaluate", "SEES_PIP"), "False")
+
+    def test_packages_follow_changes_of_the_requirements(self) -> None:
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.enterContext(mock.patch.multiple(build, ROOT=root, BUILD=root))
+        options = f"--no-index\n--find-links {Path('wheels').resolve()}\n"
+        (root / "requirements.txt").write_text(options + "-r more.txt\n")
+
+        def installed_after(file: str, text: str) -> list[str]:
+            (root / file).write_text(text)
+            build.install_packages()
+            return [path.stem for path in root.glob("lib/site-packages/*.dist-info")]
+
+        self.assertEqual(installed_after("more.txt", "pinned==1.0"), ["pinned-1.0"])
+        self.assertEqual(installed_after("more.txt", "pinned==2.0"), ["pinned-2.0"])
+        with mock.patch.object(build, "run", side_effect=AssertionError("pip ran again")):
+            self.assertEqual(installed_after("more.txt", "pinned==2.0 # same"), ["pinned-2.0"])
+        self.assertEqual(installed_after("requirements.txt", ""), [])
