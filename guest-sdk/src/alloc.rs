@@ -1,8 +1,10 @@
-//! The allocator of a program that lives for one call: a bump pointer, with free lists once the heap is large.
+//! The allocator of a program that lives for one call: a bump pointer, with free lists once the
+//! heap is large.
 //!
-//! Most calls never pass [`REUSE_FROM`] and pay for moving the pointer alone: the size and the pages of Rust's default
-//! allocator are half the cost of such a call. Beyond that address a freed block is reused for the next block of its
-//! size class, so a loop that frees what it allocates runs in constant memory. Out of scope: merging free blocks.
+//! Most calls never pass [`REUSE_FROM`] and pay for moving the pointer alone: the size and the
+//! pages of Rust's default allocator are half the cost of such a call. Beyond that address a freed
+//! block is reused for the next block of its size class, so a loop that frees what it allocates
+//! runs in constant memory. Out of scope: merging free blocks.
 
 use core::alloc::{GlobalAlloc, Layout};
 use core::arch::wasm32;
@@ -29,14 +31,15 @@ struct Bump {
 // SAFETY: threads are not part of the WebAssembly that Aspen accepts, so nothing is ever shared.
 unsafe impl Sync for Bump {}
 
-/// For each size class the first free block, or 0. A free block starts with the address of the next.
+/// For each size class the first free block, or 0. A free block starts with the address of the
+/// next.
 struct FreeLists([Cell<usize>; CLASSES]);
 
 // SAFETY: as for `Bump`.
 unsafe impl Sync for FreeLists {}
 
-/// Returns the size class of a block that is not empty, and the size of that class: a multiple of 8 up to 128 bytes,
-/// then eight steps for each doubling, so that rounding wastes at most an eighth.
+/// Returns the size class of a block that is not empty, and the size of that class: a multiple of 8
+/// up to 128 bytes, then eight steps for each doubling, so that rounding wastes at most an eighth.
 fn class(size: usize) -> (usize, usize) {
     let last = size.wrapping_sub(1);
     let shift = (last | 64).ilog2() - 3;
@@ -44,7 +47,8 @@ fn class(size: usize) -> (usize, usize) {
     ((shift as usize - 3) * 8 + steps, steps << shift)
 }
 
-/// Makes `..end` usable. Returns true if the host gave the memory. Asking for the size costs less fuel than a load.
+/// Makes `..end` usable. Returns true if the host gave the memory. Asking for the size costs less
+/// fuel than a load.
 fn reach(end: usize) -> bool {
     let (has, needs) = (wasm32::memory_size::<0>(), end.div_ceil(PAGE_BYTES));
     needs <= has || wasm32::memory_grow::<0>(needs - has) != usize::MAX
@@ -61,7 +65,8 @@ impl Bump {
         self.next.get().wrapping_add(mask) & !mask
     }
 
-    /// Makes the last block start at `start` and have `size` bytes. Returns null if memory is exhausted.
+    /// Makes the last block start at `start` and have `size` bytes. Returns null if memory is
+    /// exhausted.
     fn place(&self, start: usize, size: usize) -> *mut u8 {
         match start.checked_add(size) {
             Some(end) if reach(end) => {
@@ -87,7 +92,8 @@ impl Bump {
     }
 
     /// # Safety
-    /// The block came from [`Bump::alloc_reusable`] with the class of `size`, and is no longer in use.
+    /// The block came from [`Bump::alloc_reusable`] with the class of `size`, and is no longer in
+    /// use.
     #[cold]
     #[inline(never)]
     unsafe fn free_reusable(&self, at: *mut u8, size: usize) {
@@ -101,10 +107,10 @@ impl Bump {
     }
 }
 
-// SAFETY: every block lies between `__heap_base` and the end of memory, and is aligned as asked. A new block
-// begins at or above the end of the block before it: `next` only sinks to the start of the last block when that one
-// is freed. A block at or beyond `REUSE_FROM` has the whole size of its class, and is on a free list only while it is
-// free.
+// SAFETY: every block lies between `__heap_base` and the end of memory, and is aligned as asked. A
+// new block begins at or above the end of the block before it: `next` only sinks to the start of
+// the last block when that one is freed. A block at or beyond `REUSE_FROM` has the whole size of
+// its class, and is on a free list only while it is free.
 unsafe impl GlobalAlloc for Bump {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let start = self.aligned(layout.align());

@@ -5,8 +5,8 @@
 
 use crate::imports;
 
-/// Returns the revision that this call's writes will have. Faults in a cross-shard call, whose revision is not known
-/// until it commits.
+/// Returns the revision that this call's writes will have. Faults in a cross-shard call, whose
+/// revision is not known until it commits.
 pub fn revision() -> u64 {
     imports::revision()
 }

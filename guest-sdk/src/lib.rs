@@ -79,9 +79,9 @@ pub use wit_bindgen;
 /// Takes the options of `wit_bindgen::generate!`; `world` and `path` are usually enough. The world
 /// needs only its own exports: the imports of `aspen:function` come with this crate.
 ///
-/// With `derive_serde` after the options, the world's types implement `Serialize`, `Deserialize` and `PartialEq`:
-/// tests can pass them to `Harness::invoke`, and [`store::put_as`] can store them. The crate must depend on `serde`.
-/// Flags are stored as their bits, so add new flags at the end.
+/// With `derive_serde` after the options, the world's types implement `Serialize`, `Deserialize`
+/// and `PartialEq`: tests can pass them to `Harness::invoke`, and [`store::put_as`] can store them.
+/// The crate must depend on `serde`. Flags are stored as their bits, so add new flags at the end.
 #[macro_export]
 macro_rules! function {
     ({ $($option:ident : $value:expr),* $(,)? }, derive_serde) => {

@@ -1,10 +1,10 @@
 //! Chance that every replica draws alike, from the seed of the log entry.
 //!
-//! Promises other bytes at each draw of a call, and others in each call: each entry has its own seed, and its
-//! time counts too. `rand`, `uuid` and everything else that takes its chance from the crate
-//! `getrandom` works in a function: `aspen build` sees that the function links that crate, and [`fill`]
-//! answers. In a native test that crate asks the operating system instead.
-//! Leaves out secrets: who can read the log can compute these bytes.
+//! Promises other bytes at each draw of a call, and others in each call: each entry has its own
+//! seed, and its time counts too. `rand`, `uuid` and everything else that takes its chance from the
+//! crate `getrandom` works in a function: `aspen build` sees that the function links that crate,
+//! and [`fill`] answers. In a native test that crate asks the operating system instead. Leaves out
+//! secrets: who can read the log can compute these bytes.
 
 use crate::{context, imports};
 

@@ -2,8 +2,9 @@
 //!
 //! Promises that a call sees its own writes, and nothing of calls that come later. A key is 1 to
 //! 1,024 bytes, a value up to 1 MiB; breaking a limit, or using a key of another shard, ends the
-//! call and keeps nothing that it wrote. Typed values are records ([`put_as`]), JSON ([`put_json`]), or
-//! 8 bytes without a type ([`put_u64`]). The SDKs for Python and TypeScript read and write all three.
+//! call and keeps nothing that it wrote. Typed values are records ([`put_as`]), JSON
+//! ([`put_json`]), or 8 bytes without a type ([`put_u64`]). The SDKs for Python and TypeScript read
+//! and write all three.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -84,19 +85,20 @@ pub fn below(key: &Key) -> Range {
 
 /// Returns the value of a key that [`put_as`] wrote.
 ///
-/// Fields and variants are matched by name, so they can be reordered, and added (a field as an `Option` or with
-/// `#[serde(default)]`). An integer can be read as any integer type that holds it.
+/// Fields and variants are matched by name, so they can be reordered, and added (a field as an
+/// `Option` or with `#[serde(default)]`). An integer can be read as any integer type that holds it.
 ///
 /// # Panics
-/// If the value has another type, or a field that `T` lacks: writing `T` back would erase that field. Serde reads
-/// internally tagged, untagged and flattened types by its own rules; give those `#[serde(deny_unknown_fields)]`.
+/// If the value has another type, or a field that `T` lacks: writing `T` back would erase that
+/// field. Serde reads internally tagged, untagged and flattened types by its own rules; give those
+/// `#[serde(deny_unknown_fields)]`.
 pub fn get_as<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
     let value = get(key.as_ref())?;
     Some(value::from_record(key.as_ref(), &value))
 }
 
-/// Stores a value as a record: CBOR with the names of fields and variants. A `Vec<u8>` is an array of integers; use
-/// `serde_bytes` for a byte string, which costs far less fuel.
+/// Stores a value as a record: CBOR with the names of fields and variants. A `Vec<u8>` is an array
+/// of integers; use `serde_bytes` for a byte string, which costs far less fuel.
 ///
 /// # Panics
 /// If the value would be read back differently, as `Some(None)` would.
@@ -104,8 +106,8 @@ pub fn put_as<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
     put(key.as_ref(), value::to_record(key.as_ref(), value));
 }
 
-/// Returns a value from JSON. Floats are exact. Unlike [`get_as`], it skips fields that `T` lacks, unless `T` has
-/// `#[serde(deny_unknown_fields)]`.
+/// Returns a value from JSON. Floats are exact. Unlike [`get_as`], it skips fields that `T` lacks,
+/// unless `T` has `#[serde(deny_unknown_fields)]`.
 ///
 /// # Panics
 /// If the value is not JSON of type `T`.
@@ -122,8 +124,8 @@ pub fn put_json<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
     put(key.as_ref(), value::to_json(key.as_ref(), value));
 }
 
-/// Returns the value of a key that [`put_u64`] wrote. The value has no type: any 8 bytes are read as a number,
-/// the text `12345678` too. Use [`get_as`] if the key may hold something else.
+/// Returns the value of a key that [`put_u64`] wrote. The value has no type: any 8 bytes are read
+/// as a number, the text `12345678` too. Use [`get_as`] if the key may hold something else.
 ///
 /// # Panics
 /// If the value is not 8 bytes long.

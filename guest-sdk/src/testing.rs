@@ -1,7 +1,7 @@
 //! A shard in memory, for the tests of a function.
 //!
-//! [`Harness::invoke`] runs the built component in the engine of `aspen test`, with the fuel, memory limits and 32-bit
-//! arithmetic of a node. Use it to test exports:
+//! [`Harness::invoke`] runs the built component in the engine of `aspen test`, with the fuel,
+//! memory limits and 32-bit arithmetic of a node. Use it to test exports:
 //!
 //! ```ignore
 //! let mut shard = Harness::new();
@@ -9,10 +9,11 @@
 //! assert!(shard.fuel() < Some(100_000));
 //! ```
 //!
-//! [`Harness::call`] and [`Harness::run`] run a closure natively on the same keys. Use them to prepare and inspect
-//! data, for fast unit tests, and for the fault simulation in [`faults`]. They follow the rules for commits, versions,
-//! tags and sizes, and panic where a node would end the call. They have no fuel or memory limit, and a `static` keeps
-//! its value between calls, whereas a node starts a new instance for each. `docs/guest-differences.md` has the list.
+//! [`Harness::call`] and [`Harness::run`] run a closure natively on the same keys. Use them to
+//! prepare and inspect data, for fast unit tests, and for the fault simulation in [`faults`]. They
+//! follow the rules for commits, versions, tags and sizes, and panic where a node would end the
+//! call. They have no fuel or memory limit, and a `static` keeps its value between calls, whereas a
+//! node starts a new instance for each. `docs/guest-differences.md` has the list.
 //!
 //! ```
 //! use aspen_guest::{store, testing::Harness};

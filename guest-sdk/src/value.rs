@@ -1,6 +1,7 @@
 //! Values as types: 8-byte numbers, records, JSON.
 //!
-//! A value that cannot be written or read faithfully ends the call: continuing with a wrong value would be worse.
+//! A value that cannot be written or read faithfully ends the call: continuing with a wrong value
+//! would be worse.
 
 use std::any::type_name;
 use std::fmt::Display;

@@ -1,9 +1,9 @@
 //! Reads a record as any serde type.
 //!
-//! Stricter than serde's visitors, which convert: an integer is not a float, bytes are not text, an array is not a
-//! struct. An unknown field or a surplus element is an error, because writing the value back would erase it.
-//! Out of scope: the contents of internally tagged, untagged and flattened types. Serde buffers those, and applies its
-//! own rules.
+//! Stricter than serde's visitors, which convert: an integer is not a float, bytes are not text, an
+//! array is not a struct. An unknown field or a surplus element is an error, because writing the
+//! value back would erase it. Out of scope: the contents of internally tagged, untagged and
+//! flattened types. Serde buffers those, and applies its own rules.
 
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, Deserialize, DeserializeSeed, Error as _, Unexpected, Visitor};

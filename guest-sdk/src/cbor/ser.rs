@@ -1,8 +1,9 @@
 //! Writes any serde type as a record.
 //!
-//! Refuses what a reader would get back differently: `Some(None)`, duplicate keys, and nesting beyond the reader's limit.
-//! The serializer stays "human readable", serde's default: serde reads tagged enums and flattened fields through a
-//! buffer that always is, so a `Uuid` in its compact encoding could be written there but never read.
+//! Refuses what a reader would get back differently: `Some(None)`, duplicate keys, and nesting
+//! beyond the reader's limit. The serializer stays "human readable", serde's default: serde reads
+//! tagged enums and flattened fields through a buffer that always is, so a `Uuid` in its compact
+//! encoding could be written there but never read.
 
 use std::ops::Range;
 

@@ -1,11 +1,12 @@
 //! The tokens of a record and their bytes: scalars, and the headers of arrays and maps.
 //!
-//! Guarantees that no input makes the reader allocate or read out of bounds. Out of scope: indefinite lengths, and
-//! tags other than bignums; the reader refuses them.
+//! Guarantees that no input makes the reader allocate or read out of bounds. Out of scope:
+//! indefinite lengths, and tags other than bignums; the reader refuses them.
 
 use std::fmt::{self, Display};
 
-/// The tag "self-described CBOR" (RFC 8949, 3.4.6). No UTF-8 text, and so no JSON, starts like this.
+/// The tag "self-described CBOR" (RFC 8949, 3.4.6). No UTF-8 text, and so no JSON, starts like
+/// this.
 pub(crate) const PREFIX: [u8; 3] = [0xd9, 0xd9, 0xf7];
 
 /// The deepest nesting of arrays and maps. It bounds recursion, and is the same in all SDKs.

@@ -1,7 +1,7 @@
 //! The client of `aspen test`: sends a call to the engine that runs the built component.
 //!
-//! The protocol is in `docs/design/aspen-test.md`. A test fails with a panic if the engine is missing or refuses a
-//! request; a fault of the function is a result.
+//! The protocol is in `docs/design/aspen-test.md`. A test fails with a panic if the engine is
+//! missing or refuses a request; a fault of the function is a result.
 
 use std::any::type_name;
 use std::io::{BufRead, BufReader, Write};
@@ -16,7 +16,8 @@ use super::wire::{self, Error, hex, items, number, text, unhex};
 use super::world::World;
 use crate::record::Versioned;
 
-/// A function of the `Guest` trait, such as `Component::add`, whose parameters are the tuple `Args`.
+/// A function of the `Guest` trait, such as `Component::add`, whose parameters are the tuple
+/// `Args`.
 pub trait Export<Args> {
     /// The function's result.
     type Output;

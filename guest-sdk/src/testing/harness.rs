@@ -80,7 +80,8 @@ impl Harness {
         }
     }
 
-    /// Returns the fuel of the last call; `None` if it ran natively. A fault costs the whole budget.
+    /// Returns the fuel of the last call; `None` if it ran natively. A fault costs the whole
+    /// budget.
     pub fn fuel(&self) -> Option<u64> {
         self.world.fuel
     }

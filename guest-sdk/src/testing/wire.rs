@@ -1,7 +1,8 @@
 //! Converts between the Rust types of a WIT world and the values of the `aspen test` protocol.
 //!
-//! A Rust value passes through the record format, and the WIT type guides the conversion. Guarantees exact integers,
-//! floats and bytes. Out of scope: `some(none)`, which the record format refuses; the test then fails.
+//! A Rust value passes through the record format, and the WIT type guides the conversion.
+//! Guarantees exact integers, floats and bytes. Out of scope: `some(none)`, which the record format
+//! refuses; the test then fails.
 
 use std::str::FromStr;
 

@@ -69,8 +69,8 @@ impl World {
         );
     }
 
-    /// Notes that the running call scans a range. Panics unless the range is within the call's tag, even if it holds
-    /// no keys.
+    /// Notes that the running call scans a range. Panics unless the range is within the call's tag,
+    /// even if it holds no keys.
     pub(super) fn touch_range(&mut self, start: &[u8], end: Option<&[u8]>) {
         if self.is_across || end.is_some_and(|end| end <= start) {
             return;

@@ -1,8 +1,9 @@
 //! The engine behind `aspen test`: runs calls of one component for the SDKs' test harnesses.
 //!
-//! Guarantees the results, fuel, limits and fault messages of a node, because it uses the same runtime. It is stricter
-//! than a cluster about tags: two tags in one call always fault, even if they would share a shard.
-//! The protocol is in `docs/design/aspen-test.md`. Out of scope: replication, leases, quotas and key scopes.
+//! Guarantees the results, fuel, limits and fault messages of a node, because it uses the same
+//! runtime. It is stricter than a cluster about tags: two tags in one call always fault, even if
+//! they would share a shard. The protocol is in `docs/design/aspen-test.md`. Out of scope:
+//! replication, leases, quotas and key scopes.
 
 use std::cell::{OnceCell, RefCell};
 use std::io::{self, BufRead, BufReader, Write};

@@ -183,8 +183,8 @@ fn conditions(flags: &Json) -> Vec<String> {
 }
 
 /// Settings for speed, for fuel follows speed. Size is no concern: a component may have 2 MiB. A
-/// panic ends the call anyway, so nothing is unwound. Integer overflow panics in every crate, as it does in
-/// `cargo test`: a wrapped number would be committed.
+/// panic ends the call anyway, so nothing is unwound. Integer overflow panics in every crate, as it
+/// does in `cargo test`: a wrapped number would be committed.
 const PROFILE: [(&str, &str); 6] = [
     ("OVERFLOW_CHECKS", "true"),
     ("OPT_LEVEL", "3"),

@@ -1,4 +1,5 @@
-//! The probes of `probes.wit`. `process/testing.rs` puts them into a new project and runs `aspen test`.
+//! The probes of `probes.wit`. `process/testing.rs` puts them into a new project and runs `aspen
+//! test`.
 
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU32, Ordering};
