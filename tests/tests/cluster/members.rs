@@ -159,8 +159,17 @@ async fn cluster_follower_that_was_away_catches_up_by_snapshot() {
         n += 1;
     }
     cluster.start_node(away).await;
+    // The first status with the new state: it is taken while the installation is still in flight.
+    let (returned, begun) = (cluster.servers[away].as_ref().unwrap(), std::time::Instant::now());
+    let installed = loop {
+        let seen = status(returned);
+        if seen.applied.get() >= 300 {
+            break seen;
+        }
+        assert!(begun.elapsed().as_secs() < 60, "it does not catch up: {seen:?}");
+        tokio::task::yield_now().await;
+    };
     cluster.equal_digests().await;
-    let installed = status(cluster.servers[away].as_ref().unwrap());
     assert!(installed.first.get() > 300, "it has a log of what it missed: {installed:?}");
     assert!(installed.snapshot.get() >= 300, "it has no snapshot of what it missed: {installed:?}");
     client.close().await;

@@ -23,15 +23,19 @@ impl Replica {
         // Raft's metrics may be of before the latest entries were applied.
         let last = metrics.last_log_index.max(self.log.last().map(|log_id| log_id.index));
         let applied = state.applied.map_or(0, |log_id| log_id.index);
+        // A received snapshot is published before Raft purges the log that it replaces, and before
+        // Raft's metrics name it. In between, a log that ends before the snapshot counts as purged.
+        let replaced = state.snapshot.filter(|snapshot| self.log.last() < Some(*snapshot));
+        let purged = self.log.purged().max(replaced);
         let failed = metrics.running_state.as_ref().err().map(|fatal| fatal.to_string());
         ReplicaStatus {
             shard: self.id,
             term: metrics.current_term,
             leader,
-            first: LogIndex::new(self.log.purged().map_or(0, |log_id| log_id.index + 1)),
-            last: LogIndex::new(last.unwrap_or(0)),
+            first: LogIndex::new(purged.map_or(0, |log_id| log_id.index + 1)),
+            last: LogIndex::new(last.unwrap_or(0).max(applied)),
             applied: LogIndex::new(applied),
-            snapshot: LogIndex::new(metrics.snapshot.map_or(0, |log_id| log_id.index)),
+            snapshot: LogIndex::new(state.snapshot.map_or(0, |log_id| log_id.index)),
             revision: state.header.revision,
             digest: state.header.digest,
             keys: state.header.keys,
