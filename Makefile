@@ -26,7 +26,7 @@ FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'")
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
 .NOTPARALLEL:
-.PHONY: demo test test-programs test-all test-upgrade format check bench package image book sim guest-toolchain language-toolchains monitoring-tools
+.PHONY: demo test test-programs test-all format check bench package image book sim guest-toolchain language-toolchains monitoring-tools
 
 ## demo: the main job on real input: three nodes, a function, 69,659 purchases, a killed leader
 demo: guest-toolchain
@@ -50,18 +50,6 @@ test-programs: guest-toolchain
 ## test-all: every test with every seed and defect
 test-all: export ASPEN_SHARE = 1/1
 test-all: test
-
-# The build from which a cluster is upgraded: a commit or a tag.
-EARLIER ?= 2629e10
-
-## test-upgrade: nodes of an earlier build (EARLIER=...) go over to this one and back, while clients work
-test-upgrade: guest-toolchain
-	rm -rf target/earlier && mkdir -p target/earlier
-	git archive $(EARLIER) | tar x -C target/earlier
-	cd target/earlier && CARGO_TARGET_DIR=$(CURDIR)/target $(CARGO) build --workspace --bin aspen
-	mv target/debug/aspen target/earlier/aspen
-	ASPEN_EARLIER=$(CURDIR)/target/earlier/aspen $(CARGO) test --workspace --test attacks -- \
-	  --nocapture process_cluster_of_an_earlier_build
 
 format:
 	@$(call timed,format,$(CARGO) fmt --all --check)

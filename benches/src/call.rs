@@ -140,7 +140,7 @@ fn call(
         args,
         shard: ShardId::new(0),
         router: ShardRouter::new(1)?,
-        revision: Revision::new(2),
+        revision: Some(Revision::new(2)),
         time: Timestamp::new(0),
         seed: 0,
         caller: Caller::LOCAL,

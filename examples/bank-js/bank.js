@@ -3,8 +3,8 @@
 // Promises that the sum of all balances changes only when an account is opened. An account is the key
 // `account/NAME`; its value is the balance in cents, 8 bytes little endian. A text that a function throws is
 // its error: nothing is written then. An Error ends the call as a fault, and its caller gets the message.
-import { log } from 'aspen:function/context@0.1.1';
-import { exists, get, put } from 'aspen:function/store@0.1.1';
+import { log } from 'aspen:function/context@0.1.0';
+import { exists, get, put } from 'aspen:function/store@0.1.0';
 
 const LARGEST = (1n << 64n) - 1n;
 const utf8 = new TextEncoder();

@@ -65,6 +65,7 @@ impl Shard {
             function: function.into(),
             args: encode_vals(args).unwrap(),
             reads: vec![],
+            scope: Default::default(),
         }))
     }
 
@@ -181,7 +182,7 @@ fn functions_same_call_costs_the_same_every_time() {
         args: &args,
         shard: ShardId::new(0),
         router: shard.router,
-        revision: Revision::new(2),
+        revision: Some(Revision::new(2)),
         time: Timestamp::new(0),
         seed: 0,
         caller: Caller::LOCAL,

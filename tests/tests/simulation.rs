@@ -37,6 +37,9 @@ const DEFECT_SEEDS: Range<u64> = 1..2_001;
 /// The arguments under which the rules of time matter most.
 const MOMENTS: &str = "--workload moments --shards 3";
 
+/// The arguments under which calls use their context as keys.
+const STAMPS: &str = "--workload stamps --shards 3";
+
 /// The simulator, with the components that its runs upload, built once per test.
 struct Simulator {
     components: tempfile::TempDir,
@@ -46,7 +49,7 @@ struct Simulator {
 impl Simulator {
     fn build() -> Simulator {
         let components = scratch().unwrap();
-        for name in ["bank", "purchases", "echo"] {
+        for name in ["bank", "purchases", "echo", "probe"] {
             fs::write(components.path().join(name), component(name)).unwrap();
         }
         Simulator { components, share: Share::of_this_run() }
@@ -253,6 +256,11 @@ fn simulation_each_entry_of_a_pack_has_its_own_outcome() {
 }
 
 #[test]
+fn simulation_revision_time_and_seed_are_safe_as_keys() {
+    Simulator::build().must_pass(&[STAMPS], SCENARIO_SEEDS);
+}
+
+#[test]
 fn simulation_finds_every_planted_defect() {
     let simulator = Simulator::build();
     println!("defects ({}):", simulator.share.variable());
@@ -274,6 +282,7 @@ fn conditions(defect: Defect) -> &'static str {
     match defect {
         // A gate matters only to scans over shards, while a shard answers much later than another.
         Defect::OpenGate => "--workload branches --shards 5",
+        Defect::GuessedRevision | Defect::EarlyCallTime => STAMPS,
         Defect::MixedPack => "--workload packs",
         Defect::RunAgain => "--workload schedules",
         Defect::OldComponent => "--workload versions",

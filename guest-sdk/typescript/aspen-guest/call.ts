@@ -3,7 +3,7 @@
 // Guarantees that the function sees its arguments as sent, that a result which does not fit its WIT
 // type faults, and that every uncaught exception is logged with its stack. A thrown value that is
 // not an Error is the `err` of a function that returns a `result`.
-import { log } from 'aspen:function/context@0.1.1';
+import { log } from 'aspen:function/context@0.1.0';
 
 import { beginCall } from './entry.ts';
 import { inspect } from './globals.ts';

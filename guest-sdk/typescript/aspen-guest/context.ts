@@ -1,7 +1,7 @@
 // What the log entry gives a call: revision, timestamp, random seed and caller.
 //
 // Every replica sees the same values. In a test they come from `Harness`.
-import * as host from 'aspen:function/context@0.1.1';
+import * as host from 'aspen:function/context@0.1.0';
 
 import { randomFloat } from './entry.ts';
 

@@ -5,7 +5,7 @@
 //
 // The top level of each module runs once, at build time, when there is no entry. Libraries often
 // read the clock or Math.random there, so that works: the time is 0 and the seed is 0.
-import * as host from 'aspen:function/context@0.1.1';
+import * as host from 'aspen:function/context@0.1.0';
 
 let isRunning = false;
 let isSeeded = false;

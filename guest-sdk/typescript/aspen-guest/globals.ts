@@ -3,7 +3,7 @@
 // The build evaluates this module before any other, so a library that keeps a reference to
 // `Date.now` or `crypto.getRandomValues` gets the replacement. Guarantees that each replacement
 // returns what Node.js would, with the entry as its clock and random source, or throws.
-import { log } from 'aspen:function/context@0.1.1';
+import { log } from 'aspen:function/context@0.1.0';
 
 import { isInCall, now, randomFill, randomFloat } from './entry.ts';
 

@@ -1,6 +1,6 @@
 // The imports of a function, as componentize-js gives them: see wit/deps/aspen-function/aspen.wit.
 
-declare module 'aspen:function/store@0.1.1' {
+declare module 'aspen:function/store@0.1.0' {
   /** A value and its history. */
   export interface Versioned {
     value: Uint8Array;
@@ -37,7 +37,7 @@ declare module 'aspen:function/store@0.1.1' {
   export { remove as delete };
 }
 
-declare module 'aspen:function/context@0.1.1' {
+declare module 'aspen:function/context@0.1.0' {
   export function revision(): bigint;
   export function timeMs(): bigint;
   export function seed(): bigint;

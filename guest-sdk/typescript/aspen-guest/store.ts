@@ -3,8 +3,8 @@
 // A call sees its own writes, and nothing of calls that come later. A key is 1 to 1,024 bytes, a
 // value up to 1 MiB. A call that breaks a limit, or uses a key of another shard, ends at once and
 // keeps nothing that it wrote. Text, as a key or a value, counts as UTF-8.
-import * as host from 'aspen:function/store@0.1.1';
-import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.1';
+import * as host from 'aspen:function/store@0.1.0';
+import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.0';
 
 import { decodeJson, encodeJson } from './json.ts';
 import { type Bytes, Key, toBytes } from './keys.ts';

@@ -3,7 +3,7 @@
 //
 // The harness keeps the keys, the time and the caller, and sends them with each call; Aspen's
 // docs/design/aspen-test.md describes the protocol. Out of scope: replication and access control.
-import type { Entry, Versioned } from 'aspen:function/store@0.1.1';
+import type { Entry, Versioned } from 'aspen:function/store@0.1.0';
 import { connect } from 'node:net';
 
 import { decodeJson, encodeJson } from './json.ts';

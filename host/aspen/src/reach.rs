@@ -60,8 +60,7 @@ impl Reach {
         };
         let had_advertised = known.filter(|it| it.listen.is_some()).map(|it| it.address.addr);
         let advertise = self.advertise.or(had_advertised);
-        // A node of an earlier version may have such an address; on one machine it does.
-        if bind.ip().is_unspecified() && advertise.is_none() && had != Some(bind) {
+        if bind.ip().is_unspecified() && advertise.is_none() {
             return Err(format!(
                 "--listen {bind} is no address that others can dial: say with --advertise under which \
                  host name or IP address they reach this machine"

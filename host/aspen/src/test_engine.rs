@@ -17,7 +17,7 @@ use aspen_core::ids::{
     Caller, CallerPrincipal, LeaseId, Name, ProfileId, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value, escape};
-use aspen_core::placement::{ShardRouter, tag};
+use aspen_core::placement::{ShardRouter, range_tag, tag};
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::WriteOp;
 use aspen_core::val::{decode_vals, encode_vals};
@@ -140,7 +140,7 @@ impl TestEngine {
             args: &args,
             shard: ShardId::new(0),
             router: ShardRouter::new(1)?,
-            revision: before.next(),
+            revision: (!request.cross_shard).then(|| before.next()),
             time: Timestamp::new(request.time_ms.parse()?),
             seed: request.seed.parse()?,
             caller: Caller::new(caller),
@@ -222,8 +222,7 @@ impl View for TagCheck<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        // With several shards, a range has one shard only if all its keys have one tag.
-        if ShardRouter::new(2).is_ok_and(|router| router.range_shard(range).is_some()) {
+        if range_tag(range).is_some() {
             self.note(&range.start);
         } else {
             self.wide.get_or_init(|| range.clone());

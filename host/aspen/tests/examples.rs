@@ -149,7 +149,7 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
     };
     let (code, _, warnings) = aspen(&["upload", "typescript/typescript.wasm", "--name", "ts"]);
     assert_eq!(code, Some(0), "{warnings}");
-    assert!(warnings.contains("same-u32: ") && warnings.contains("same-s64: "), "{warnings}");
+    assert!(!warnings.contains("JavaScript"), "{warnings}");
     let call = |args: &[&str]| aspen(&[&["call", "ts", "--key", "{t}"], args].concat());
     assert_eq!(call(&["add", "{t}", "5"]).1, "5");
     assert_eq!(call(&["same-u32", "2147483648"]).1, "2147483648");

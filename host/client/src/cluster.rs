@@ -9,7 +9,7 @@ mod verify;
 
 use aspen_core::protocol::{ClusterInfo, DiskUse, NodeMetrics, NodeStatus, Request, Response};
 use aspen_net::PeerAddr;
-use futures::future::{join, join_all};
+use futures::future::join_all;
 use snafu::OptionExt;
 
 use crate::client::Client;
@@ -49,20 +49,7 @@ impl Client {
             Response::Metrics(metrics) => Some(*metrics),
             _ => None,
         };
-        let asked = join(
-            self.ask_every_node(&Request::Metrics, metrics),
-            self.ask_every_node(&Request::Activity, Some),
-        );
-        let (mut all, activities) = asked.await;
-        // An older node has no such figures.
-        for (node, activity) in activities {
-            if let Ok(Response::Activity(activity)) = activity
-                && let Some((_, Ok(metrics))) = all.iter_mut().find(|(asked, _)| *asked == node)
-            {
-                metrics.activity = *activity;
-            }
-        }
-        all
+        self.ask_every_node(&Request::Metrics, metrics).await
     }
 
     async fn ask_every_node<T>(

@@ -17,7 +17,7 @@ mod writer;
 mod reads;
 mod guard;
 mod quotas;
-mod reach;
+mod scope;
 mod evaluate;
 mod call;
 mod transact;
@@ -48,7 +48,7 @@ pub use context::Context;
 pub use effect::AppliedEntry;
 pub use evaluate::resolve;
 pub use query::{ReadTrace, query};
-pub use reach::call_within_reach;
+pub use scope::call_in_scope;
 
 /// Applies one committed entry of `shard`.
 pub fn apply<S: State>(
@@ -138,11 +138,10 @@ fn run<S: State>(
         }
         Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
         // What they do is done already, or done by their replica.
-        Command::Verify | Command::Resume { .. } => Ok(Outcome::Ticked.into()),
+        Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
         Command::Prepare(prepare) => prepare::prepare(state, context, prepare),
         Command::Decide(decide) => decide::decide(state, context, decide),
         Command::Finish(finish) => decide::finish(state, context, finish),
-        Command::FinishWithoutTime(finish) => decide::finish(state, context, &finish.into()),
         // All that it does is to be kept.
         Command::Conclude(outcome) => Ok(Outcome::clone(outcome).into()),
         Command::Forget(txns) => Ok(decide::forget(state, txns)),

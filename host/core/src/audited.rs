@@ -81,7 +81,7 @@ fn of_command(command: &Command) -> Option<String> {
         Command::UploadPart(_) => return None,
         // No client may ask for these: see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
-        Command::FinishWithoutTime(_) | Command::Conclude(_) | Command::Forget(_) => return None,
+        Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
         Command::Resume { .. } | Command::Restore(_) => return None,
     })

@@ -22,7 +22,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
     match request {
         // Every client needs the addresses and its own session. Of the others `shown` leaves what is the client's.
         Request::Cluster | Request::Access | Request::Note { .. } | Request::Lease { .. } => Ok(()),
-        Request::Components | Request::Quotas { .. } => Ok(()),
+        Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
         Request::Audit { .. } | Request::SetBudget { .. } => grant.must(Permission::Admin),
         // The audit log, as a range of keys.
@@ -37,7 +37,6 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         | Request::Statistics { .. }
         | Request::Usage
         | Request::Budgets
-        | Request::Activity
         | Request::Metrics => grant.must(Permission::Observe),
         Request::ChangeLog { .. } => {
             either(grant.must(Permission::Observe), grant.must(Permission::Backup))
@@ -106,9 +105,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.must(Permission::Admin)
         }
-        Command::FinishWithoutTime(_) | Command::Conclude(_) | Command::Forget(_) => {
-            grant.must(Permission::Admin)
-        }
+        Command::Noop | Command::Conclude(_) | Command::Forget(_) => grant.must(Permission::Admin),
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
             grant.must(Permission::Admin)
         }
@@ -187,7 +184,7 @@ pub fn shown(grant: &Grant, caller: Caller, mut response: Response) -> Response 
                     .any(|may| grant.allows(&may(quota.prefix.clone())))
             });
         }
-        Response::Activity(it) => it.hot_keys.retain(|(key, _)| grant.read(key).is_ok()),
+        Response::Metrics(it) => it.activity.hot_keys.retain(|(key, _)| grant.read(key).is_ok()),
         Response::Notes(notes) => notes.retain(|note| is_shown(grant, caller, note)),
         Response::Lease(Some(lease)) => lease.keys.retain(|key| grant.read(key).is_ok()),
         Response::Query(reply) => hide_keys(grant, reply),

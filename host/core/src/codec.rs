@@ -16,7 +16,7 @@ use snafu::{OptionExt, ResultExt, Snafu, ensure};
 const FORM: u8 = 1;
 
 /// The remedy for stored bytes of a form that this program does not read.
-pub const FORM_REMEDY: &str = "CHANGELOG.md names the version to go through";
+pub const FORM_REMEDY: &str = "use the binary that wrote it; CHANGELOG.md names the upgrade path";
 
 /// The reasons for which bytes cannot be decoded.
 #[derive(Debug, Snafu)]

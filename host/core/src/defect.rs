@@ -91,10 +91,14 @@ pub enum Defect {
     CursorApart,
     /// The callers of a pack get each other's outcomes.
     MixedPack,
+    /// A cross-shard call is given the next revision of its coordinator's shard.
+    GuessedRevision,
+    /// The time of a cross-shard call does not rise to the time of the records that it reads.
+    EarlyCallTime,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 41] = [
+    pub const ALL: [Defect; 43] = [
         Defect::AckBeforeSync,
         Defect::ApplyBeforeCommit,
         Defect::SkipReadValidation,
@@ -136,6 +140,8 @@ impl Defect {
         Defect::SnapshotGap,
         Defect::CursorApart,
         Defect::MixedPack,
+        Defect::GuessedRevision,
+        Defect::EarlyCallTime,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -182,6 +188,8 @@ impl Defect {
             Defect::SnapshotGap => "snapshot-gap",
             Defect::CursorApart => "cursor-apart",
             Defect::MixedPack => "mixed-pack",
+            Defect::GuessedRevision => "guessed-revision",
+            Defect::EarlyCallTime => "early-call-time",
         }
     }
 }

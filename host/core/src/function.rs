@@ -11,9 +11,9 @@ mod called;
 mod statistics;
 mod notes;
 
-pub use call::Call;
+pub use call::{Call, CallScope};
 pub use called::{CallEndKind, CallReport};
-pub use fault::{CAUSE, GuestFault};
+pub use fault::{CAUSE, FUEL_CAUSE, GuestFault};
 pub use functions::{CallEnd, CallInput, CallResult, Functions, NoFunctions};
 pub use histogram::Histogram;
 pub use notes::{CallNote, CallNotes};

@@ -12,7 +12,7 @@ mod component;
 mod request;
 
 pub use caller::{Caller, CallerPrincipal};
-pub use component::{ComponentHash, ComponentId, ComponentRef, HashError};
+pub use component::{ComponentHash, ComponentRef, HashError};
 pub(crate) use hex::hex;
 pub use lease::{LeaseId, LeaseIdError};
 pub use name::{Name, NameError};

@@ -11,4 +11,4 @@ mod change;
 pub use address::{is_host_name, key_of};
 pub use change::{PlacementChange, PlacementError};
 pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas};
-pub use router::{ShardCountError, ShardRouter, tag, tag_hash};
+pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};

@@ -114,9 +114,6 @@ pub enum Refusal {
         /// All other operations.
         writes: u64,
     },
-    /// A function across shards reads too many keys and pages that its node does not know
-    /// beforehand.
-    TooManyReadsInTurn { limit: u64 },
     /// The lease is of another shard than the command.
     LeaseElsewhere { lease: LeaseId },
     /// The writes would store more under a prefix than its quota allows.
@@ -213,7 +210,6 @@ impl fmt::Display for Refusal {
             Self::TooManyQuotas => full(f, QUOTAS_MAX, "quotas, no more fit"),
             Self::TooManyPrepared
             | Self::TooManyShards { .. }
-            | Self::TooManyReadsInTurn { .. }
             | Self::LeaseElsewhere { .. }
             | Self::LeaseAcrossShards
             | Self::RangeAcrossShards
@@ -241,10 +237,6 @@ impl Refusal {
             }
             Self::RangeAcrossShards => {
                 write!(f, "a range read of a transaction lies on several shards")
-            }
-            Self::TooManyReadsInTurn { limit } => {
-                write!(f, "a function across shards reads more than {limit} keys one by one: ")?;
-                write!(f, "let it scan a range")
             }
             _ => Ok(()),
         }

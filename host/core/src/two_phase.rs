@@ -64,4 +64,4 @@ mod locks;
 
 pub use decision::{Branch, CommitReply, Decision, FunctionRun, Vote};
 pub use locks::{LockChange, Locks, PendingPrepare};
-pub use step::{Decide, Finish, FinishWithoutTime, Prepare};
+pub use step::{Decide, Finish, Prepare};

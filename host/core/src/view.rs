@@ -3,7 +3,7 @@
 //! Some implementations hold or find the data: the SQLite file and the memtables over it (`aspen-store`), maps in
 //! memory ([`crate::state::Model`]), and the reads of one function ([`crate::across::ReadAhead`]). The others wrap
 //! a view to note or check its reads: for queries ([`crate::apply::ReadTrace`]), for locks (`apply/guard.rs`), and
-//! for the reach of a function (`apply/reach.rs`).
+//! for the scope of a call (`apply/scope.rs`).
 //!
 //! An error from a view is a failure of this machine. The replica then stops: a replica that goes on would
 //! give another answer than its peers gave.
@@ -23,6 +23,11 @@ pub use record::Record;
 /// The records of a shard at one revision, with its components.
 pub trait View {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError>;
+
+    /// Announces that `keys` are read next, so that a view of remote shards fetches them together.
+    fn prefetch(&self, _keys: &[Key]) -> Result<(), HostError> {
+        Ok(())
+    }
 
     /// Calls `visit` with the records of `range`, in order of keys (or in reverse), until `visit`
     /// returns false or the range ends. Collects nothing, so the caller bounds the cost.

@@ -59,7 +59,14 @@ impl Shard {
     fn call(&mut self, component: ComponentRef) -> Outcome {
         let key = "k".try_into().unwrap();
         let (function, args, reads) = ("f".into(), Bytes::new(), vec![]);
-        self.run(Command::Call(Call { key, component, function, args, reads }))
+        self.run(Command::Call(Call {
+            key,
+            component,
+            function,
+            args,
+            reads,
+            scope: Default::default(),
+        }))
     }
 }
 

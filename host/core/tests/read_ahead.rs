@@ -66,7 +66,7 @@ fn nothing() -> ReadAhead {
 fn read_ahead_asks_for_what_it_misses_and_names_what_it_told() {
     let mut known = nothing();
     assert!(known.get(&key("a")).is_err());
-    assert_eq!(known.need(), Some(Need::Key(key("a"))));
+    assert_eq!(known.need(), Some(Need::Keys(vec![key("a")])));
     assert_eq!(known.need(), None);
     known.knows_key(key("a"), Some(record(7))).unwrap();
     known.knows_key(key("b"), None).unwrap();
@@ -183,6 +183,16 @@ fn read_ahead_reads_a_range_of_several_shards_as_far_as_each_has_come() {
             want.map(|(range, shard, since)| (range.to_string(), shard, since))
         );
     }
+}
+
+#[test]
+fn prefetch_asks_for_all_missing_keys_in_one_step() {
+    let mut known = nothing();
+    known.knows_key(key("b"), None).unwrap();
+    assert!(known.prefetch(&["c", "b", "a", "c"].map(key)).is_err());
+    assert_eq!(known.need(), Some(Need::Keys(vec![key("a"), key("c")])));
+    known.prefetch(&[key("b")]).unwrap();
+    assert_eq!(known.need(), None);
 }
 
 #[test]

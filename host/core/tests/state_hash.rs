@@ -38,7 +38,14 @@ fn filled() -> Shard {
     let txn = TxnId { begun: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
     let component = ComponentRef::Name(Name::new("native").unwrap());
     let (function, args) = ("append".to_string(), encode_vals(&[]).unwrap());
-    let call = Call { key: key("log"), component, function, args, reads: vec![] };
+    let call = Call {
+        key: key("log"),
+        component,
+        function,
+        args,
+        reads: vec![],
+        scope: Default::default(),
+    };
     let (name, first) = (Name::new("later").unwrap(), FirstRun::After(9_000));
     shard.entry(None, Command::Schedule(NewSchedule { name, call, first, every_ms: None }));
     let part = Transact { then: vec![Operation::Write(set("e", "5"))], ..Transact::default() };

@@ -3,26 +3,9 @@
 //! The upload check compares a component's imports with these texts, and `host/imports.rs` defines
 //! functions of these names. Must stay in step with `wit/aspen.wit`, which defines each function.
 
-use wasmparser::{Parser, Payload};
-
-pub(crate) const STORE: &str = "aspen:function/store@0.1.1";
-pub(crate) const CONTEXT: &str = "aspen:function/context@0.1.1";
-pub(crate) const TYPES: &str = "aspen:function/types@0.1.1";
-
-/// The version of these names, and the one before. The linker gives a component of the earlier version the same functions.
-const VERSION: &str = "@0.1.1";
-const FIRST_VERSION: &str = "@0.1.0";
-
-/// The functions of `context`. The first version lacks the last two.
-const CONTEXT_FUNCTIONS: [&str; 7] = [
-    "revision: func() -> u64",
-    "time-ms: func() -> u64",
-    "seed: func() -> u64",
-    "caller: func() -> list<u8>",
-    "log: func(line: string)",
-    "principal: func() -> option<string>",
-    "roles: func() -> list<string>",
-];
+pub(crate) const STORE: &str = "aspen:function/store@0.1.0";
+pub(crate) const CONTEXT: &str = "aspen:function/context@0.1.0";
+pub(crate) const TYPES: &str = "aspen:function/types@0.1.0";
 
 macro_rules! versioned {
     () => {
@@ -33,8 +16,7 @@ macro_rules! versioned {
 /// Returns the functions of an interface in the form that the upload check compares; `None` if Aspen does
 /// not offer the interface.
 pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
-    let newer = interface.strip_suffix(FIRST_VERSION).map(|name| format!("{name}{VERSION}"));
-    Some(match newer.as_deref().unwrap_or(interface) {
+    Some(match interface {
         STORE => &[
             concat!("get: func(key: list<u8>) -> option<", versioned!(), ">"),
             concat!("get-many: func(keys: list<list<u8>>) -> list<option<", versioned!(), ">>"),
@@ -48,18 +30,16 @@ pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
             "put: func(key: list<u8>, value: list<u8>)",
             "delete: func(key: list<u8>) -> bool",
         ],
-        CONTEXT if newer.is_some() => &CONTEXT_FUNCTIONS[..5],
-        CONTEXT => &CONTEXT_FUNCTIONS,
+        CONTEXT => &[
+            "revision: func() -> u64",
+            "time-ms: func() -> u64",
+            "seed: func() -> u64",
+            "caller: func() -> list<u8>",
+            "log: func(line: string)",
+            "principal: func() -> option<string>",
+            "roles: func() -> list<string>",
+        ],
         TYPES => &[],
         _ => return None,
-    })
-}
-
-/// Returns true if a component imports version 0.1.1 of `aspen:function`, which earlier programs cannot run.
-pub fn imports_newest_interface(component: &[u8]) -> bool {
-    Parser::new(0).parse_all(component).map_while(Result::ok).any(|payload| {
-        let Payload::ComponentImportSection(imports) = payload else { return false };
-        let mut imports = imports.into_iter().map_while(Result::ok);
-        imports.any(|import| [STORE, CONTEXT, TYPES].contains(&import.name.name))
     })
 }

@@ -57,7 +57,6 @@ pub use compile_check::{
     COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB, CompileCheck, CompileError, CompileTurn, compile_check,
 };
 pub use functions::{Options, WasmFunctions};
-pub use interface::imports_newest_interface;
 pub use profile::limits::{CALLS_AT_ONCE_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, STACK_BYTES};
 pub use profile::{PROFILE_VERSION, WASMTIME_VERSION, limits, prices};
 pub use warnings::warnings;

@@ -14,7 +14,8 @@ use crate::check::Toolchain;
 /// Returns the warnings about a component that passed the upload check.
 pub fn warnings(bytes: &[u8], manifest: &Manifest) -> Vec<String> {
     let mut warnings = same_names(&manifest.functions);
-    if Toolchain::of(bytes) == Toolchain::JavaScript {
+    // The TypeScript SDK repairs these faults, and ends its components with this custom section.
+    if Toolchain::of(bytes) == Toolchain::JavaScript && !bytes.ends_with(b"\x0baspen-guest") {
         warnings.extend(manifest.functions.iter().flat_map(wrong_in_javascript));
         warnings.push(
             "JavaScript has the same chance and time in every call (Math.random, crypto.randomUUID, \

@@ -295,7 +295,7 @@ fn functions_upload_check_names_the_thing() {
     has(&wasm(wasi), &["wasi:random/random@0.2.0", "wasm32-unknown-unknown"]);
     has(
         &wasm(r#"(component (import "host" (func)))"#),
-        &["\"host\"", "aspen:function/store@0.1.1"],
+        &["\"host\"", "aspen:function/store@0.1.0"],
     );
     let wrong = r#"(component (import "aspen:function/context@0.1.0"
         (instance (export "seed" (func (result u32))))))"#;

@@ -64,3 +64,12 @@ fn functions_fault_names_a_full_stack_and_a_bad_allocator() {
         assert_eq!(result.cause.as_deref(), Some("its allocator: beyond end of memory"));
     }
 }
+
+#[test]
+fn out_of_fuel_names_the_running_function_and_its_callers() {
+    let named = r#"(func $shop::spin::h0123456789abcdef (loop (br 0)))
+        (func $checkout (export "run") (call $shop::spin::h0123456789abcdef))"#;
+    let cause = "in function shop::spin, called by checkout";
+    check(&plain(named), GuestFault::OutOfFuel, Some(cause));
+    check(&plain(r#"(func (export "run") (loop (br 0)))"#), GuestFault::OutOfFuel, None);
+}

@@ -43,6 +43,14 @@ pub enum FolderError {
         path.display()
     ))]
     Form { path: PathBuf, form: u32, expected: u32 },
+    /// A development build wrote the directory before format 1.
+    #[snafu(display(
+        "{} was written by an older development build of Aspen, whose format this binary does \
+         not read: run `aspen export` with that build and `aspen import` into a new cluster, or \
+         delete the directory",
+        path.display()
+    ))]
+    PreRelease { path: PathBuf },
     /// A part of the folder is gone.
     #[snafu(display("{} is missing: remove the node from the cluster and join anew with an empty folder", path.display()))]
     Lost { path: PathBuf },

@@ -32,17 +32,17 @@ use snafu::{IntoError, OptionExt, ResultExt, ensure};
 
 use crate::error::{
     BadKeySnafu, DamagedSnafu, EmptySnafu, FolderError, FormSnafu, HalfRestoredSnafu, InUseSnafu,
-    IoSnafu, LostSnafu, NoFolderSnafu, NodeError, OccupiedSnafu,
+    IoSnafu, LostSnafu, NoFolderSnafu, NodeError, OccupiedSnafu, PreReleaseSnafu,
 };
 
-const FORM: u32 = 1;
+const FORMAT: u32 = 1;
 
 /// The identity of a node. Only its address ever changes; the members of the cluster are replicated data
 /// and not in here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Version of this file's form.
-    pub form: u32,
+    /// The format version of the data directory.
+    pub format: u32,
     /// The cluster, as 32 hex digits.
     #[serde(with = "hex_cluster")]
     pub cluster: u128,
@@ -74,8 +74,9 @@ pub struct Identity {
 
 /// The one field of the file that every version of the program reads.
 #[derive(Deserialize)]
-struct Form {
-    form: u32,
+struct Format {
+    /// `None` in directories of development builds that predate format 1.
+    format: Option<u32>,
 }
 
 mod hex_cluster {
@@ -95,9 +96,9 @@ impl Identity {
     /// The identity of a new node.
     pub fn new(cluster: u128, node: NodeId, shards: u16, address: PeerAddr) -> Self {
         let (factor, peers, clients) = (REPLICATION_FACTOR_DEFAULT, vec![], vec![]);
-        let (form, listen, has_log, is_restoring) = (FORM, None, false, false);
+        let (format, listen, has_log, is_restoring) = (FORMAT, None, false, false);
         Self {
-            form,
+            format,
             cluster,
             node,
             shards,
@@ -227,17 +228,18 @@ impl Folder {
         let path = self.path.join("node.json");
         ensure!(path.exists(), EmptySnafu { path: &self.path });
         let text = std::fs::read(&path).context(IoSnafu { what: "read", path: &path })?;
-        // Alone first: a file of another form may have other fields.
-        let Form { form } = serde_json::from_slice(&text).context(DamagedSnafu { path: &path })?;
-        ensure!(form == FORM, FormSnafu { path, form, expected: FORM });
+        // The format first: a file of another format may have other fields.
+        let Format { format } =
+            serde_json::from_slice(&text).context(DamagedSnafu { path: &path })?;
+        let form = format.context(PreReleaseSnafu { path: &self.path })?;
+        ensure!(form == FORMAT, FormSnafu { path, form, expected: FORMAT });
         serde_json::from_slice(&text).context(DamagedSnafu { path })
     }
 
     /// Returns the file of the Raft log, which a node that ran before must have.
     pub fn log_file(&self) -> Result<PathBuf, FolderError> {
         let path = self.path.join("log.redb");
-        // A folder of an earlier version has no mark, but a state.
-        let had_log = self.identity()?.has_log || self.path.join("system").exists();
+        let had_log = self.identity()?.has_log;
         // An empty file would become a new log.
         let is_there = std::fs::metadata(&path).is_ok_and(|file| file.len() > 0);
         ensure!(is_there || !had_log, LostSnafu { path });

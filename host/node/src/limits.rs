@@ -87,9 +87,6 @@ pub const AUDIT_PAGE_EVENTS: usize = 1000;
 /// The time for which a transaction across shards is tried before the client is told to ask again.
 pub const ACROSS_WAIT: Duration = Duration::from_secs(4);
 
-/// Runs of a function across shards until it misses nothing: the reads that depend on each other.
-pub const READ_AHEAD_RUNS_MAX: usize = 256;
-
 /// The time that a shard may take to vote.
 pub const PREPARE_WAIT: Duration = Duration::from_secs(3);
 

@@ -121,10 +121,16 @@ impl ShardedRaftNode {
         Ok(())
     }
 
-    /// Lets this node refuse calls that use keys of another tag than that of their own key. Such a call works
-    /// only as long as both tags happen to be on one shard. For development: each call runs twice.
+    /// Enforces the tag rule on calls, queries and schedules that this node receives: a function that
+    /// touches a key without the tag of the call's key faults, even if both are on one shard.
     pub fn check_tags(&self) {
         self.context.check_tags();
+    }
+
+    /// Makes this node report another protocol version, for tests of the version gate.
+    #[doc(hidden)]
+    pub fn pretend_protocol(&self, version: u32) {
+        self.context.pretend_protocol(version);
     }
 
     /// Lets this node log each request that takes `limit` or longer, but for watches, at level `warn` of `aspen_node::slow`.

@@ -16,7 +16,7 @@ mod copier;
 mod entry_codec;
 mod exchange;
 mod folder;
-pub mod frame;
+mod frame;
 mod journal;
 mod load;
 mod node_log;
@@ -40,7 +40,7 @@ pub use journal::JournalFile;
 pub use node_log::Log;
 pub use shard_log::ShardLog;
 #[cfg(test)]
-pub use tables::{ENTRIES, META, PIECES};
+pub use tables::{ENTRIES, META};
 #[cfg(test)]
 pub use tail::Tail;
 pub use tail::cost;

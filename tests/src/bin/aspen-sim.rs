@@ -28,7 +28,7 @@ mod simulator {
     use clap::{Args, Parser, Subcommand};
 
     /// Components that the workloads upload.
-    const COMPONENTS: [&str; 3] = ["bank", "purchases", "echo"];
+    const COMPONENTS: [&str; 4] = ["bank", "purchases", "echo", "probe"];
 
     /// Runs whole clusters in simulated time, each decided by its seed.
     #[derive(Parser)]

@@ -49,7 +49,7 @@ pub fn call(component: &str, function: &str) -> Call {
     let component = text.map_or_else(|| ComponentRef::Name(name_of(component)), ComponentRef::Hash);
     let args = encode_vals(&[]).expect("no values are within the limit");
     let (key, function) = (key_of("log"), function.to_string());
-    Call { key, component, function, args, reads: vec![] }
+    Call { key, component, function, args, reads: vec![], scope: Default::default() }
 }
 
 /// Every alias with its history, the present component last, and its canary.

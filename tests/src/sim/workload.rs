@@ -1,7 +1,7 @@
 //! The kinds of work that clients of a run do.
 //!
 //! The order of the kinds is a part of a seed's meaning: the plan picks from [`Workload::ALL`] in that
-//! order, but for the last eight, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
+//! order, but for the last nine, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
 
 /// A kind of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,11 +48,13 @@ pub enum Workload {
     Crowd,
     /// One client sends writes, conflicts and a call that panics at the same moment.
     Packs,
+    /// Calls use their revision, time and seed as keys, also across shards.
+    Stamps,
 }
 
 impl Workload {
     /// All of them.
-    pub const ALL: [Workload; 21] = [
+    pub const ALL: [Workload; 22] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -74,5 +76,6 @@ impl Workload {
         Workload::Moments,
         Workload::Crowd,
         Workload::Packs,
+        Workload::Stamps,
     ];
 }

@@ -20,6 +20,7 @@ mod quotas;
 mod restores;
 mod schedules;
 mod stale;
+mod stamps;
 mod uploads;
 mod versions;
 mod watches;
@@ -41,6 +42,7 @@ impl Workload {
             Workload::Versions => versions::prepare(client, site).await,
             Workload::Quotas => quotas::prepare(client).await,
             Workload::Packs => packs::prepare(client, site).await,
+            Workload::Stamps => stamps::prepare(client, site).await,
             _ => {}
         }
     }
@@ -66,6 +68,7 @@ impl Workload {
             Workload::Moments => moments::start(site),
             Workload::Crowd => crowd::start(site),
             Workload::Packs => packs::start(site),
+            Workload::Stamps => stamps::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

@@ -356,10 +356,10 @@ async fn cluster_across_shards_a_function_reads_a_range_of_all_shards_at_one_mom
     }
     buying.await.unwrap();
     assert_eq!(last, 40_040);
-    // On one shard a call sees the keys of that one.
-    let key = format!("{{{}}}", buyers[1].0);
-    let own = client.call("purchases", "totals-of-all", key, &args).await.unwrap();
-    assert_eq!(cents_of(&own), 40);
+    // A call on one shard would return that shard's part of the sum.
+    let own = client.call("purchases", "totals-of-all", "{x}", &args).await.unwrap_err();
+    let spans = |fault: &GuestFault| matches!(fault, GuestFault::RangeSpansShards { .. });
+    assert!(matches!(&own, CallError::Faulted { fault, .. } if spans(fault)), "{own}");
     nothing_locked(&cluster).await;
     client.close().await;
     cluster.stop().await;

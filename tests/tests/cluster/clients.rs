@@ -57,8 +57,14 @@ fn about_keys() -> Vec<Request> {
     let then = vec![WriteOp::set(key.clone(), Value::try_from("v").unwrap()).into()];
     let transact = Transact { then, ..Transact::default() };
     let (component, function) = ("shop".parse().unwrap(), "sell".into());
-    let call =
-        Call { key: key.clone(), component, function, args: Default::default(), reads: vec![] };
+    let call = Call {
+        key: key.clone(),
+        component,
+        function,
+        args: Default::default(),
+        reads: vec![],
+        scope: Default::default(),
+    };
     let query = Query { shard, call: call.clone(), consistency, dry_run: false };
     let at = At::Revision(Revision::new(1));
     vec![
@@ -110,7 +116,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Status,
         Request::Disk,
         Request::Usage,
-        Request::Activity,
+        Request::Time { shard },
         Request::Metrics,
         Request::Budgets,
         Request::SetBudget { prefix: Pattern::all(), units: None },

@@ -30,7 +30,7 @@ use aspen_tests::lone_node::{NO_SNAPSHOTS, Store};
 use maker::Kind;
 
 /// The set of forms that this build writes: the folder that `UPDATE_FOLDERS` makes anew.
-const FORMS: u32 = 6;
+const FORMS: u32 = 1;
 
 fn golden() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden")
@@ -81,8 +81,7 @@ async fn stored_forms_golden_folders_open_and_go_on() {
             let opened = Store::open(dir.path(), content::BEFORE, NO_SNAPSHOTS).await;
             let found = reading::text(&opened, kind).await;
             assert_same(&what, &wanted, &found);
-            // The first set of forms has no change log.
-            onward::tells_changes(&opened, !set.ends_with("folder-1"), &what).await;
+            onward::tells_changes(&opened, &what).await;
             onward::goes_on(opened, dir.path(), kind).await;
         }
     }

@@ -8,8 +8,8 @@ use aspen_core::access::{
 };
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::function::{
-    Call, CallEnd, CallEndKind, CallNote, Field, FunctionSignature, FunctionStatistics, GuestFault,
-    Histogram, Manifest, Type,
+    Call, CallEnd, CallEndKind, CallNote, CallScope, Field, FunctionSignature, FunctionStatistics,
+    GuestFault, Histogram, Manifest, Type,
 };
 use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
 use aspen_core::key::KeyRange;
@@ -31,8 +31,7 @@ use aspen_core::transaction::{
     Relation, Transact, WriteOp,
 };
 use aspen_core::two_phase::{
-    Branch, CommitReply, Decide, Decision, Finish, FinishWithoutTime, FunctionRun, PendingPrepare,
-    Prepare, Vote,
+    Branch, CommitReply, Decide, Decision, Finish, FunctionRun, PendingPrepare, Prepare, Vote,
 };
 use aspen_core::view::{Alias, AliasTarget, Canary, Record};
 use aspen_tests::serialized::names;
@@ -55,7 +54,7 @@ fn lines() -> String {
         DryRun Entry ErrorReply Item LeaseInfo NodeStatus Outcome Page Query QueryReply
         ReplicaStatus Request Response ScanRequest ScanToken Upload UploadPart ViewInfo
         DiskUse Cause Change ChangeSet Image ChangesFrom ChangesPage ChangesRequest
-        WatchToken ChangeLog ChangeLogStatus Retention FinishWithoutTime At
+        WatchToken ChangeLog ChangeLogStatus Retention CallScope At
         RestoredPart LeasePage ComponentPart Rehearsal AccessList Principal AccessEvent
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
         AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage

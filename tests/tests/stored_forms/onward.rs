@@ -50,15 +50,10 @@ pub async fn goes_on(store: Store, path: &Path, kind: Kind) {
     store.close().await;
 }
 
-/// Reads changes that the earlier build wrote, with their values and causes. A folder without a change log refuses.
-pub async fn tells_changes(store: &Store, has_change_log: bool, what: &str) {
+/// Reads changes that the earlier build wrote, with their values and causes.
+pub async fn tells_changes(store: &Store, what: &str) {
     for tag in tags() {
         let puts = versions(store, &format!("{tag}small/0")).await;
-        if !has_change_log {
-            let is_off = matches!(puts, Err(RequestError::Compacted { horizon: None, .. }));
-            assert!(is_off, "{what}: {puts:?}");
-            continue;
-        }
         let (puts, mut before) = (puts.unwrap(), None);
         let values = ["value 0", "version 2", "version 3", "version 4"];
         assert_eq!(puts.len(), values.len(), "{what}: {puts:?}");

@@ -44,12 +44,25 @@ async fn stored_forms_identity_of_another_form_is_refused() {
     let path = dir.path().join("node.json");
     let text = std::fs::read_to_string(&path).unwrap();
     // A later build may know no address, and something else instead.
-    let text = text.replacen("\"form\": ", "\"form\": 7", 1).replacen("\"address\"", "\"at\"", 1);
+    let text =
+        text.replacen("\"format\": ", "\"format\": 7", 1).replacen("\"address\"", "\"at\"", 1);
     std::fs::write(&path, text).unwrap();
     let refused = refused(dir.path(), &path).await;
     assert!(refused.contains("node.json has form 7"), "{refused}");
     assert!(refused.contains("this program reads form "), "{refused}");
     assert!(refused.contains(REMEDY), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_of_a_development_build_is_refused_with_the_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack_newest(dir.path());
+    let path = dir.path().join("node.json");
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, text.replacen("\"format\"", "\"form\"", 1)).unwrap();
+    let refused = refused(dir.path(), &path).await;
+    assert!(refused.contains("was written by an older development build"), "{refused}");
+    assert!(refused.contains("`aspen export`"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -59,10 +59,9 @@ fn check_base(
             let mut reader = PartReader::open(files, part)?;
             while let Some((key, record)) = reader.record()? {
                 let home = router.as_ref().map(|router| router.shard(key.as_bytes()).get());
-                // Backups without a hash may state too low a revision.
                 let is_good = home == Some(*shard)
                     && last.as_ref() < Some(&key)
-                    && (record.mod_revision.get() <= content.revision || content.hash.is_none());
+                    && record.mod_revision.get() <= content.revision;
                 let reason = format!("{key} does not belong there");
                 ensure!(is_good, DamagedSnafu { path: files.folder().join(&part.file), reason });
                 hash.add(&key, &record);

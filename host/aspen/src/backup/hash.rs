@@ -37,11 +37,11 @@ impl RecordsHash {
         Ok(hash)
     }
 
-    /// Returns the hash that a manifest states; `None` for a backup of an earlier version.
+    /// Returns the hash that a manifest states; `None` if it is malformed.
     pub fn of_manifest(manifest: &Manifest) -> Option<RecordsHash> {
         let mut hash = RecordsHash::default();
         for content in manifest.content.values() {
-            hash.mix(unhex(content.hash.as_ref()?)?.try_into().ok()?);
+            hash.mix(unhex(&content.hash)?.try_into().ok()?);
         }
         Some(hash)
     }
@@ -62,7 +62,7 @@ impl RecordsHash {
     ) -> Result<(), BackupError> {
         let reason =
             format!("the records of shard {shard} have another hash than the manifest says");
-        let is_same = content.hash.as_ref().is_none_or(|stated| *stated == self.to_string());
+        let is_same = content.hash == self.to_string();
         ensure!(is_same, DamagedSnafu { path: files.folder(), reason });
         Ok(())
     }

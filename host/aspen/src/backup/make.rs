@@ -165,7 +165,7 @@ async fn copy(
     scan.close().await;
     // One at least, so that the manifest tells that the shard is copied.
     records.file()?;
-    let (records, hash) = (records.finish()?, Some(hash.to_string()));
+    let (records, hash) = (records.finish()?, hash.to_string());
     Ok((shard, ShardContent { revision, records, hash, leases: None }))
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use aspen_core::function::Call;
+use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::{Caller, CallerPrincipal, ComponentHash, ComponentRef, Name, Timestamp};
 use aspen_core::key::{Key, Pattern, escape, unescape};
 use aspen_core::state::{QuotaLimit, Retention, Schedule};
@@ -48,8 +48,8 @@ pub struct ShardContent {
     pub revision: u64,
     /// The files with records, in order of keys.
     pub records: Vec<Part>,
-    /// The records hash of the shard, 64 hex digits; `None` in backups of earlier versions.
-    pub hash: Option<String>,
+    /// The records hash of the shard, 64 hex digits.
+    pub hash: String,
     /// The file with leases.
     pub leases: Option<Part>,
 }
@@ -73,10 +73,9 @@ pub struct Functions {
     pub components: Vec<String>,
     pub names: Vec<AliasContent>,
     pub schedules: Vec<ScheduleContent>,
-    /// The bounds of the change log; `None` in backups of earlier versions.
+    /// The bounds of the change log; `None` while they are in the encrypted file.
     pub retention: Option<Retention>,
     /// The limits of quotas, by prefix.
-    #[serde(default)]
     pub quotas: BTreeMap<Pattern, QuotaLimit>,
     /// The encrypted file that has all this instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,12 +89,10 @@ pub struct AliasContent {
     /// The components that the name pointed to, the present one last.
     pub history: Vec<String>,
     /// The commit time of each element of the history, in milliseconds since 1970.
-    #[serde(default)]
     pub times: Vec<u64>,
     /// The component that gets a share of the calls, and the share of a hundred.
     pub canary: Option<(String, u8)>,
     /// The commit time of the canary.
-    #[serde(default)]
     pub canary_time: u64,
 }
 
@@ -249,8 +246,8 @@ impl ScheduleContent {
             function: call.function.clone(),
             args: hex(&call.args),
             caller: hex(caller.as_bytes()),
-            principal: call.component.principal().cloned(),
-            reach: call.component.reach().map(<[_]>::to_vec),
+            principal: call.scope.principal.as_deref().cloned(),
+            reach: call.scope.keys.clone(),
             due: due.get(),
             every_ms: *every_ms,
             runs: *runs,
@@ -262,10 +259,15 @@ impl ScheduleContent {
         let component: ComponentRef = self.component.parse().ok()?;
         let call = Call {
             key: Key::new(unescape(&self.key).ok()?).ok()?,
-            component: component.stamped(self.reach.clone(), self.principal.clone()),
+            component,
             function: self.function.clone(),
             args: unhex(&self.args)?.into(),
             reads: vec![],
+            scope: CallScope {
+                keys: self.reach.clone(),
+                principal: self.principal.clone().map(Box::new),
+                single_tag: false,
+            },
         };
         let caller = Caller::new(unhex(&self.caller)?.try_into().ok()?);
         let (due, every_ms, runs) = (Timestamp::new(self.due), self.every_ms, self.runs);

@@ -6,7 +6,6 @@
 use aspen_client::{
     Alias, Client, ComponentHash, ComponentRef, Manifest, Permission, RequestError,
 };
-use aspen_core::ids::ComponentId;
 use aspen_core::key::Pattern;
 use aspen_core::protocol::ErrorReply;
 
@@ -65,9 +64,9 @@ async fn by_start(client: &Client, start: &str) -> Result<ComponentHash, Failure
 
 /// Returns the hash of the component that a text means.
 pub async fn hash_of(client: &Client, text: &str) -> Result<ComponentHash, Failure> {
-    match component(client, text).await?.id() {
-        ComponentId::Hash(hash) => Ok(hash),
-        ComponentId::Name(name) => Ok(history(client, name.as_str()).await?.now().component),
+    match component(client, text).await? {
+        ComponentRef::Hash(hash) => Ok(hash),
+        ComponentRef::Name(name) => Ok(history(client, name.as_str()).await?.now().component),
     }
 }
 

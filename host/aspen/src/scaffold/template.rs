@@ -5,8 +5,8 @@ pub(super) const WIT_WITH_IMPORTS: &str = "/// A counter: start from here.
 package example:NAME;
 
 world NAME {
-    import aspen:function/store@0.1.1;
-    import aspen:function/context@0.1.1;
+    import aspen:function/store@0.1.0;
+    import aspen:function/context@0.1.0;
 
     /// Adds to the counter of this name and gives its new value.
     export add: func(name: string, amount: u64) -> result<u64, string>;

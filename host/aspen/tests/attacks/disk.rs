@@ -14,7 +14,7 @@ use aspen_tests::load::{Load, must_be_good};
 use aspen_tests::small_disk::SmallDisk;
 use tokio_real as tokio;
 
-use crate::nodes::{ASPEN, NODES, Nodes, PATIENCE, own_address};
+use crate::nodes::{NODES, Nodes, PATIENCE, own_address};
 
 const DISK_MEGABYTES: u32 = 64;
 /// Bytes of the values that fill the reserved room of files; few enough that the others' logs stay small.
@@ -30,7 +30,7 @@ const VICTIM: usize = NODES - 1;
 async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_room() {
     let mut disk = Err("not tried".to_string());
     let mount = |dir: &Path| disk = SmallDisk::mount(dir, DISK_MEGABYTES);
-    let mut nodes = Nodes::start_of(Path::new(ASPEN), own_address(), mount).await;
+    let mut nodes = Nodes::start_of(own_address(), mount).await;
     let disk = match disk {
         Ok(disk) => disk,
         Err(reason) => {

@@ -21,5 +21,4 @@ mod network;
 mod nodes;
 mod pauses;
 mod relay;
-mod upgrade;
 mod watchers;

@@ -4,7 +4,6 @@
 //! namespaces of `namespaces`, so that there is no other way.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use aspen_client::Client;
@@ -12,7 +11,7 @@ use aspen_tests::load::{Load, must_be_good};
 use tokio_real as tokio;
 
 use crate::namespaces::Namespaces;
-use crate::nodes::{ASPEN, NODES, Nodes};
+use crate::nodes::{NODES, Nodes};
 use crate::relay::{Relay, Weather};
 
 const CLIENTS: u64 = 6;
@@ -103,7 +102,7 @@ async fn process_cluster_of_five_elects_a_leader_beyond_a_bridge() {
 
 /// Starts nodes that talk through a relay.
 async fn start(namespaces: &Namespaces, count: usize) -> (Nodes, Relay) {
-    let mut nodes = Nodes::start_voters(count, Path::new(ASPEN), namespaces.relay(), |_| ()).await;
+    let mut nodes = Nodes::start_voters(count, namespaces.relay(), |_| ()).await;
     let all: Vec<usize> = (0..count).collect();
     nodes.kill(&all);
     let fronts: Vec<SocketAddr> =

@@ -1,7 +1,5 @@
 //! Three `aspen node` processes: started, killed, paused and asked how they are.
 //!
-//! Each node can run a program of its own: this build, or an earlier one.
-//!
 //! Promises that no process outlives the test, also when it panics, and that a node that ends by
 //! itself is noticed at the next look at it. The stderr of each node is in a file next to their
 //! folder. Their addresses are on a loopback address of the test's own: a port that is free while
@@ -38,7 +36,6 @@ pub struct Nodes {
 /// A node, whether it runs or not.
 struct Node {
     dir: PathBuf,
-    program: PathBuf,
     /// The network namespace it starts in, if not that of the test.
     namespace: Option<String>,
     process: Option<Process>,
@@ -60,26 +57,24 @@ impl Process {
 impl Nodes {
     /// Founds a cluster, lets the others join it, and waits until all vote.
     pub async fn start() -> Nodes {
-        Self::start_of(Path::new(ASPEN), own_address(), |_| ()).await
+        Self::start_of(own_address(), |_| ()).await
     }
 
-    /// As [`Nodes::start`], with another program and on another address; `prepare` gets the folder of the last node
+    /// As [`Nodes::start`], on another address; `prepare` gets the folder of the last node
     /// before that joins.
-    pub async fn start_of(program: &Path, address: Ipv4Addr, prepare: impl FnOnce(&Path)) -> Nodes {
-        Self::start_voters(NODES, program, address, prepare).await
+    pub async fn start_of(address: Ipv4Addr, prepare: impl FnOnce(&Path)) -> Nodes {
+        Self::start_voters(NODES, address, prepare).await
     }
 
     /// As [`Nodes::start_of`], with `count` nodes.
     pub async fn start_voters(
         count: usize,
-        program: &Path,
         address: Ipv4Addr,
         prepare: impl FnOnce(&Path),
     ) -> Nodes {
         let folder = tempfile::tempdir().unwrap();
         let node = |number| Node {
             dir: folder.path().join(format!("n{number}")),
-            program: program.to_path_buf(),
             namespace: None,
             process: None,
         };
@@ -109,14 +104,14 @@ impl Nodes {
     }
 
     fn launch(&mut self, node: usize, args: &[&str]) {
-        let Node { dir, program, namespace, process } = &mut self.nodes[node];
+        let Node { dir, namespace, process } = &mut self.nodes[node];
         assert!(process.is_none(), "the node runs already");
         let errors = File::options().create(true).append(true).open(dir.with_extension("log"));
-        let mut command = Command::new(&program);
+        let mut command = Command::new(ASPEN);
         if let Some(namespace) = namespace {
             // Becomes the node: the process keeps its id.
             command = Command::new("ip");
-            command.args(["netns", "exec", namespace]).arg(program);
+            command.args(["netns", "exec", namespace]).arg(ASPEN);
         }
         command.args(["node", "--data"]).arg(dir).args(args);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors.unwrap());
@@ -168,14 +163,6 @@ impl Nodes {
     /// Ends a node that may have ended by itself.
     pub fn end(&mut self, node: usize) {
         self.nodes[node].process = None;
-    }
-
-    /// Ends a node in good order and starts it with this program.
-    pub fn exchange(&mut self, node: usize, program: &Path) {
-        self.interrupt(node);
-        self.nodes[node].program = program.to_path_buf();
-        self.restart(node);
-        self.ready(node);
     }
 
     /// Lets a node start in a network namespace from now on, with this socket there, while all know
@@ -257,18 +244,18 @@ impl Nodes {
         }
     }
 
-    /// Runs a command of this program on the cluster.
-    pub fn command(&self, program: &Path, args: &[&str]) -> Output {
+    /// Runs a command on the cluster.
+    pub fn command(&self, args: &[&str]) -> Output {
         let ticket = self.folder.path().join("ticket");
         std::fs::write(&ticket, self.ticket().to_string()).unwrap();
-        Command::new(program).arg("--connect").arg(&ticket).args(args).output().unwrap()
+        Command::new(ASPEN).arg("--connect").arg(&ticket).args(args).output().unwrap()
     }
 
     /// Waits until all nodes have applied the same entries, and compares their digests.
     pub async fn must_be_equal(&self) {
         let end = Instant::now() + PATIENCE;
         loop {
-            let output = self.command(Path::new(ASPEN), &["status", "--json"]);
+            let output = self.command(&["status", "--json"]);
             let replicas: Vec<Json> = serde_json::from_slice(&output.stdout).unwrap_or_default();
             let of = |name: &str| replicas.iter().map(|r| r[name].clone()).collect::<Vec<_>>();
             let (last, applied) = (of("last"), of("applied"));

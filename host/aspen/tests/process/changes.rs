@@ -139,7 +139,6 @@ fn forgets_the_past(node: &Node) {
     for line in ["get a --at r1", "scan --at r1", "versions a", "watch", "watch --cuts"] {
         node.fails(line, 1, off);
     }
-    // So it is in a state of an earlier version: both bounds are 0.
     assert_eq!(node.ok(&["retention", "--time", "0", "--size", "0"]), "s0  keeps no changes");
     let on = node.ok(&["retention", "--time", "1h"]);
     assert!(on.starts_with("s0  keeps 1h and at most 67 MB"), "{on}");

@@ -123,11 +123,8 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
         &["call", "f", "touch", "{a}/1", "--dry-run"],
     ] {
         let (code, _, errors) = call(command, "{b}/1");
-        assert!(code == 1 && errors.contains("has another tag"), "{command:?}: {errors}");
+        assert!(code == 7 && errors.contains("has another tag"), "{command:?}: {errors}");
     }
-    let schedule = ["schedule", "s", "f", "touch", "{a}/1", "--in", "1h"];
-    assert_eq!(call(&schedule, "{b}").0, 1);
-    assert_eq!(call(&schedule, "{a}").0, 0);
     assert_eq!(call(&["call", "f", "touch", "{a}/1", "--across"], "{b}/1").1, "false");
     server.interrupt();
 

@@ -13,7 +13,7 @@ use crate::txn::Node;
 
 /// A component that returns what its context says of the caller.
 const WHO: &str = r#"(component
-    (import "aspen:function/context@0.1.1" (instance $context
+    (import "aspen:function/context@0.1.0" (instance $context
         (export "principal" (func (result (option string)))) (export "roles" (func (result (list string))))))
     (core module $memory (memory (export "m") 1) (global $at (mut i32) (i32.const 0))
         (func (export "r") (param i32 i32 i32 i32) (result i32)
@@ -55,8 +55,6 @@ fn process_function_knows_the_principal_of_its_caller() {
     // Other roles with the same permissions.
     node.does("access change ada --role till --role clerk");
     assert_eq!(with(&ada, "call who run --key k").1, r#"(some("ada"), ["clerk", "till"])"#);
-    let old = write(&node, "old.wasm", wat::parse_str(WHO.replace("0.1.1", "0.1.0")).unwrap());
-    node.fails(&format!("upload {old} --name old"), 1, "principal");
 }
 
 #[test]

@@ -55,8 +55,9 @@ fn session(folder: &Path) -> PathBuf {
         .lines()
         .skip_while(|line| !line.starts_with("aspen put"));
     let lines = lines.take_while(|line| !line.starts_with("aspen backup"));
-    let builds =
-        |line: &&str| ["aspen new", "aspen test", "aspen build"].iter().any(|it| line.starts_with(it));
+    let builds = |line: &&str| {
+        ["aspen new", "aspen test", "aspen build"].iter().any(|it| line.starts_with(it))
+    };
     let script: String = lines.filter(|line| !builds(line)).map(checked).collect();
     std::fs::write(session.join("readme.sh"), [PRELUDE, &script].concat()).unwrap();
     session

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{ClusterInfo, ErrorReply, PROTOCOL_VERSION, Request, Response};
+use aspen_core::protocol::{ClusterInfo, PROTOCOL_VERSION, Request, Response};
 use aspen_net::PeerAddr;
 use snafu::OptionExt;
 use tokio::time::sleep;
@@ -22,16 +22,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 impl Client {
     /// Lets the node at `address` in, and returns its id. Shards with too few replicas get one there.
     pub async fn add_node(&self, address: &PeerAddr) -> Result<NodeId, RequestError> {
-        let address = address.to_string();
-        let join = Request::Join { address: address.clone(), version: PROTOCOL_VERSION };
-        let added = match self.change_map(&join).await {
-            // The leader runs an older program.
-            Err(RequestError::Refused { refused: ErrorReply::Malformed { .. } }) => {
-                self.place(PlacementChange::AddNode { address }).await
-            }
-            added => added,
-        };
-        added?.context(ProtocolSnafu)
+        let join = Request::Join { address: address.to_string(), version: PROTOCOL_VERSION };
+        self.change_map(&join).await?.context(ProtocolSnafu)
     }
 
     /// Moves the replicas of a node to other nodes, as far as others can take them, and then removes the

@@ -62,7 +62,7 @@ impl Client {
             }
         });
         switched.await?;
-        // Leaders with an older program know nothing of the protocol's version. Every newer node checks it, leader or not.
+        // A node requires only the version that it knows itself, and the newest node may lead no shard.
         let again = Request::SwitchProfile { shard: ShardId::new(0), profile };
         for (_, answer) in self.ask_every_node(&again, Some).await {
             if let Err(RequestError::Refused { refused: ErrorReply::Invalid { .. } }) = answer {

@@ -239,7 +239,7 @@ pub(crate) fn to_call(
 ) -> Result<Call, Invalid> {
     let (key, function) = (to_key(key)?, function.into());
     let args = encode_vals(args)?;
-    Ok(Call { key, component, function, args, reads })
+    Ok(Call { key, component, function, args, reads, scope: Default::default() })
 }
 
 /// Returns the reply of a call; `log` are the lines of a call that failed.

@@ -4,7 +4,7 @@
 //! A mark costs each shard an entry of its log, unless the shard has later entries anyway.
 
 use aspen_core::defect::{Defect, is_planted};
-use aspen_core::ids::{LeaseId, Revision, ShardId, Timestamp};
+use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_core::protocol::{Request, Response};
 use futures::future::try_join_all;
@@ -26,10 +26,12 @@ impl Client {
     pub async fn mark(&self, range: impl Into<KeyRange>) -> Result<Mark, RequestError> {
         let range = range.into();
         let shards = self.shards_of(&range);
-        // No lease is above the last possible one: these answers have the time alone.
-        let times = shards.iter().map(|shard| self.leases(*shard, LeaseId::new(u64::MAX)));
-        let times = try_join_all(times).await?;
-        let time = times.into_iter().map(|(time, _)| time).max().unwrap_or_default();
+        let time = async |shard| match self.ask(shard, &Request::Time { shard }).await? {
+            Response::Time(time) => Ok(time),
+            _ => ProtocolSnafu.fail(),
+        };
+        let times = try_join_all(shards.iter().copied().map(time)).await?;
+        let time = times.into_iter().max().unwrap_or_default();
         let pass = async |shard| {
             let passed = Request::Passed { shard, range: range.clone(), time };
             match self.ask(shard, &passed).await? {

@@ -13,7 +13,7 @@
 //! reads makes the run one of a single moment. Leaves out how the reads are done, and how often.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -40,7 +40,8 @@ pub struct ReadAhead {
 /// The read that a run could not go on without.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
-    Key(Key),
+    /// Keys, in order and each once.
+    Keys(Vec<Key>),
     /// The next page of a range.
     Page {
         /// The rest of the range that is not known yet.
@@ -182,8 +183,17 @@ impl View for ReadAhead {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
         match self.records.get(key) {
             Some(record) => Ok(record.clone()),
-            None => Err(self.needs(Need::Key(key.clone()))),
+            None => Err(self.needs(Need::Keys(vec![key.clone()]))),
         }
+    }
+
+    fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
+        let missing: BTreeSet<_> =
+            keys.iter().filter(|key| !self.records.contains_key(*key)).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(self.needs(Need::Keys(missing.into_iter().cloned().collect())))
     }
 
     fn scan(

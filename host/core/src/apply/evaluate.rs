@@ -5,9 +5,9 @@
 
 use crate::apply::context::Context;
 use crate::apply::guard::GuardedView;
-use crate::apply::reach::call_within_reach;
+use crate::apply::scope::call_in_scope;
 use crate::function::{Call, CallInput, CallResult, Functions};
-use crate::ids::{ComponentHash, ComponentId, ComponentRef, Revision};
+use crate::ids::{ComponentHash, ComponentRef, Revision};
 use crate::key::Key;
 use crate::refusal::Refusal;
 use crate::two_phase::Locks;
@@ -34,19 +34,19 @@ pub(crate) fn evaluate(
         args,
         shard,
         router,
-        revision,
+        revision: Some(revision),
         time,
         seed,
         caller,
-        principal: call.component.principal(),
+        principal: call.scope.principal.as_deref(),
         profile,
     };
     if locks.is_free() {
-        let called = call_within_reach(functions, view, &input, &call.component)?;
+        let called = call_in_scope(functions, view, &input, call)?;
         return Ok(Ok((component, called)));
     }
     let view = GuardedView::new(view, locks);
-    let called = call_within_reach(functions, &view, &input, &call.component)?;
+    let called = call_in_scope(functions, &view, &input, call)?;
     Ok(match view.met(&called.writes) {
         Some(by) => Err(Refusal::Locked { by }),
         None => Ok((component, called)),
@@ -59,11 +59,11 @@ pub fn resolve(
     component: &ComponentRef,
     key: &Key,
 ) -> Result<Option<ComponentHash>, HostError> {
-    match component.id() {
-        ComponentId::Name(name) => {
+    match component {
+        ComponentRef::Name(name) => {
             Ok(view.components().alias(name)?.map(|alias| alias.of(name, key)))
         }
         // One that was removed may still be compiled here, and not elsewhere.
-        ComponentId::Hash(hash) => Ok(view.components().has_component(&hash)?.then_some(hash)),
+        ComponentRef::Hash(hash) => Ok(view.components().has_component(hash)?.then_some(*hash)),
     }
 }

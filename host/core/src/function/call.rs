@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::ComponentRef;
-use crate::key::Key;
+use crate::ids::{CallerPrincipal, ComponentRef};
+use crate::key::{Key, Pattern};
 use crate::limits::VALS_BYTES_MAX;
 use crate::refusal::Refusal;
 use crate::transaction::{Read, check_read_set};
@@ -23,6 +23,20 @@ pub struct Call {
     pub args: Bytes,
     /// The function runs only if all of these hold.
     pub reads: Vec<Read>,
+    /// Set by the node that receives the call, which overwrites whatever the client sent.
+    pub scope: CallScope,
+}
+
+/// What a call may touch, and on whose behalf it runs. The scope is part of the log entry, so all
+/// replicas enforce the same one. The default restricts nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallScope {
+    /// The key scope that the access list gives the component's name; `None` allows every key.
+    pub keys: Option<Vec<Pattern>>,
+    /// The caller's name and roles; `None` if no access list has the caller.
+    pub principal: Option<Box<CallerPrincipal>>,
+    /// True if the function may touch only keys that have the tag of [`Call::key`].
+    pub single_tag: bool,
 }
 
 impl Call {

@@ -16,6 +16,12 @@ use crate::limits::{TXN_BYTES_MAX, TXN_OPS_MAX, VALS_BYTES_MAX};
 /// one for a fault that it can explain. A guest logs one before it gives up: the SDK does so for a panic.
 pub const CAUSE: &str = "failed: ";
 
+/// The beginning of the cause that the host gives for [`GuestFault::OutOfFuel`].
+pub const FUEL_CAUSE: &str = "in function ";
+
+/// The remedy for keys of other shards.
+const ONE_TAG: &str = "give all keys of the call one {tag}, or call with --across";
+
 /// The ways in which a guest fails. An outcome: the same on every replica, and the next call works.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuestFault {
@@ -49,6 +55,12 @@ pub enum GuestFault {
     Trap,
     /// The guest touched keys that the functions of its name may not touch.
     OutOfReach { keys: Pattern },
+    /// The guest scanned a range that may have keys on several shards, and the call runs on one.
+    RangeSpansShards { keys: Pattern },
+    /// The guest touched keys without the tag of the call's key, where the tag rule is enforced.
+    OtherTag { keys: Pattern },
+    /// The guest asked for the revision of its writes in a cross-shard call.
+    RevisionUnknown,
 }
 
 impl GuestFault {
@@ -64,8 +76,8 @@ impl GuestFault {
     /// Returns the cause of this fault, if the log lines of its call tell one.
     pub fn cause<'a>(&self, lines: &'a [String]) -> Option<&'a str> {
         let cause = lines.last()?.strip_prefix(CAUSE);
-        // A call can run out of fuel after any line.
-        cause.filter(|_| *self != Self::OutOfFuel)
+        // A call can run out of fuel after any line of its own.
+        cause.filter(|cause| *self != Self::OutOfFuel || cause.starts_with(FUEL_CAUSE))
     }
 }
 
@@ -83,7 +95,22 @@ impl fmt::Display for GuestFault {
                 write!(f, "wrote more than {TXN_OPS_MAX} keys or {TXN_BYTES_MAX} bytes")
             }
             Self::KeyOrValueLength => write!(f, "used a key or value of a length not allowed"),
-            Self::WrongShard { key, shard } => write!(f, "touched key {key} of shard {shard}"),
+            Self::WrongShard { key, shard } => {
+                write!(f, "touched key {key} of shard {shard}: {ONE_TAG}")
+            }
+            Self::RangeSpansShards { keys } => {
+                write!(f, "scanned {keys}, which may have keys on other shards: {ONE_TAG}")
+            }
+            Self::OtherTag { keys } => write!(
+                f,
+                "touched {keys}, which has another tag than the call's key and may live on \
+                 another shard: {ONE_TAG}"
+            ),
+            Self::RevisionUnknown => write!(
+                f,
+                "asked for the revision in a cross-shard call, where each shard assigns its own \
+                 at commit: number events with a counter key instead"
+            ),
             Self::ResultTooLarge => write!(f, "result is above {VALS_BYTES_MAX} bytes"),
             Self::Trap => write!(f, "trapped"),
             Self::OutOfReach { keys } => {
@@ -109,5 +136,6 @@ mod tests {
         check(GuestFault::Unreachable, &[], "panicked, or called too deep");
         check(GuestFault::OutOfBounds, &["failed: x"], "access out of bounds: x");
         check(GuestFault::OutOfFuel, &["failed: x"], "out of fuel");
+        check(GuestFault::OutOfFuel, &["failed: in function f"], "out of fuel: in function f");
     }
 }

@@ -29,8 +29,9 @@ pub struct CallInput<'a> {
     /// The shard that runs the call. With `router` it decides which keys the call may touch.
     pub shard: ShardId,
     pub router: ShardRouter,
-    /// The revision of the call's writes.
-    pub revision: Revision,
+    /// The revision of the call's writes; `None` in a cross-shard call, where each shard assigns
+    /// its own at commit.
+    pub revision: Option<Revision>,
     /// Entry time.
     pub time: Timestamp,
     /// A random number from the entry.

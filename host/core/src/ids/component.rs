@@ -3,7 +3,6 @@
 //! A hash always means the same bytes. A name means the component that its alias points to when the
 //! entry is applied; see [`crate::view::Alias`].
 
-use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -11,10 +10,8 @@ use serde::{Deserialize, Serialize};
 use snafu::{Snafu, ensure};
 
 use crate::error_text::debug_is_text;
-use crate::ids::caller::CallerPrincipal;
 use crate::ids::hex::hex;
 use crate::ids::name::{Name, NameError};
-use crate::key::Pattern;
 
 /// The hash of a component: SHA-256 of its bytes as uploaded.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -77,79 +74,16 @@ pub enum ComponentRef {
     Name(Name),
     /// This component.
     Hash(ComponentHash),
-    /// As `Name`, for a call whose function may touch only these keys. Leaders make it of `Name`, as the access list says.
-    Confined { name: Name, keys: Vec<Pattern> },
-    /// As `Name` or `Confined`, for a call by a principal. Leaders make it. Needs protocol version 2.
-    NameFor { name: Name, keys: Option<Vec<Pattern>>, principal: Box<CallerPrincipal> },
-    /// As `Hash`, in the same way.
-    HashFor { hash: ComponentHash, principal: Box<CallerPrincipal> },
 }
 
 impl ComponentRef {
-    /// Returns the name or the hash.
-    pub fn id(&self) -> ComponentId<'_> {
-        match self {
-            Self::Name(name) | Self::Confined { name, .. } | Self::NameFor { name, .. } => {
-                ComponentId::Name(name)
-            }
-            Self::Hash(hash) | Self::HashFor { hash, .. } => ComponentId::Hash(*hash),
-        }
-    }
-
     /// Returns the name, if the component is meant by one.
     pub fn name(&self) -> Option<&Name> {
-        match self.id() {
-            ComponentId::Name(name) => Some(name),
-            ComponentId::Hash(_) => None,
-        }
-    }
-
-    /// Returns the keys that the function may touch; `None`: every key.
-    pub fn reach(&self) -> Option<&[Pattern]> {
         match self {
-            Self::Confined { keys, .. } => Some(keys),
-            Self::NameFor { keys, .. } => keys.as_deref(),
-            Self::Name(_) | Self::Hash(_) | Self::HashFor { .. } => None,
+            Self::Name(name) => Some(name),
+            Self::Hash(_) => None,
         }
     }
-
-    /// Returns the principal that makes the call.
-    pub fn principal(&self) -> Option<&CallerPrincipal> {
-        match self {
-            Self::NameFor { principal, .. } | Self::HashFor { principal, .. } => Some(principal),
-            Self::Name(_) | Self::Hash(_) | Self::Confined { .. } => None,
-        }
-    }
-
-    /// Returns the same component with this reach and this principal, and no others. A hash has no reach.
-    pub fn stamped(&self, keys: Option<Vec<Pattern>>, principal: Option<CallerPrincipal>) -> Self {
-        match (self.id(), keys, principal.map(Box::new)) {
-            (ComponentId::Hash(hash), _, None) => Self::Hash(hash),
-            (ComponentId::Hash(hash), _, Some(principal)) => Self::HashFor { hash, principal },
-            (ComponentId::Name(name), None, None) => Self::Name(name.clone()),
-            (ComponentId::Name(name), Some(keys), None) => {
-                Self::Confined { name: name.clone(), keys }
-            }
-            (ComponentId::Name(name), keys, Some(principal)) => {
-                Self::NameFor { name: name.clone(), keys, principal }
-            }
-        }
-    }
-
-    /// Returns the component as its client named it.
-    pub fn unstamped(&self) -> Cow<'_, Self> {
-        match self {
-            Self::Name(_) | Self::Hash(_) => Cow::Borrowed(self),
-            _ => Cow::Owned(self.stamped(None, None)),
-        }
-    }
-}
-
-/// The name or the hash in a [`ComponentRef`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ComponentId<'a> {
-    Name(&'a Name),
-    Hash(ComponentHash),
 }
 
 /// The begin of a text that means a hash.
@@ -173,9 +107,9 @@ impl FromStr for ComponentRef {
 
 impl fmt::Display for ComponentRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.id() {
-            ComponentId::Name(name) => write!(f, "{name}"),
-            ComponentId::Hash(hash) => write!(f, "{HASH_PREFIX}{hash}"),
+        match self {
+            Self::Name(name) => write!(f, "{name}"),
+            Self::Hash(hash) => write!(f, "{HASH_PREFIX}{hash}"),
         }
     }
 }

@@ -60,15 +60,17 @@ impl Pattern {
     pub fn around(range: &KeyRange) -> Pattern {
         let begin = |bytes| range.start.slice(..bytes);
         let alike = range.end.iter().flat_map(|end| range.start.iter().zip(end.iter()));
-        let mut bytes = alike.take_while(|(start, end)| start == end).count();
+        // A bound may be longer than any key. A pattern may not: it could not be decoded.
+        let longest = range.start.len().min(KEY_BYTES_MAX);
+        let mut bytes = alike.take(longest).take_while(|(start, end)| start == end).count();
         // A longer beginning has fewer keys.
-        while bytes < range.start.len() && ends_within(range, &KeyRange::prefix(begin(bytes + 1))) {
+        while bytes < longest && ends_within(range, &KeyRange::prefix(begin(bytes + 1))) {
             bytes += 1;
         }
         // The next key in order is the key itself and a zero byte.
         let next = [&range.start[..], &[0]].concat();
         let key = KeyRange { start: range.start.clone(), end: Some(next.into()) };
-        let is_key = !range.start.is_empty() && ends_within(range, &key);
+        let is_key = (1..=KEY_BYTES_MAX).contains(&range.start.len()) && ends_within(range, &key);
         Pattern { begin: begin(bytes), is_prefix: !is_key }
     }
 

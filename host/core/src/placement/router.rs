@@ -22,6 +22,23 @@ pub fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
+/// Returns the tag that all keys of `range` have, if the range decides it: the range holds a single
+/// key, or lies behind a whole `{tag}`.
+pub fn range_tag(range: &KeyRange) -> Option<&[u8]> {
+    if range.end.as_ref().and_then(|end| end.strip_suffix(&[0])) == Some(&range.start[..]) {
+        return Some(tag(&range.start));
+    }
+    let open = range.start.iter().position(|byte| *byte == b'{')?;
+    let close = open + 1 + range.start[open + 1..].iter().position(|byte| *byte == b'}')?;
+    let behind = KeyRange::prefix(range.start.slice(..=close));
+    let is_inside = match (&range.end, &behind.end) {
+        (Some(end), Some(last)) => end <= last,
+        (_, None) => true,
+        (None, Some(_)) => false,
+    };
+    (is_inside && close > open + 1).then(|| &range.start[open + 1..close])
+}
+
 /// Returns the hash of a key's tag. With the number of shards it decides the shard.
 pub fn tag_hash(key: &[u8]) -> u64 {
     seahash::hash(tag(key))
@@ -59,22 +76,8 @@ impl ShardRouter {
     /// Returns the one shard that all keys of `range` live on, if the range decides it: there is
     /// only one shard, the range holds one key alone, or the range lies behind a whole `{tag}`.
     pub fn range_shard(&self, range: &KeyRange) -> Option<ShardId> {
-        if let Some(only) = self.only() {
-            return Some(only);
-        }
-        if range.end.as_ref().and_then(|end| end.strip_suffix(&[0])) == Some(&range.start[..]) {
-            return Some(self.shard(&range.start));
-        }
-        let open = range.start.iter().position(|byte| *byte == b'{')?;
-        let close = open + 1 + range.start[open + 1..].iter().position(|byte| *byte == b'}')?;
-        let tagged = range.start.slice(..=close);
-        let behind = KeyRange::prefix(tagged.clone());
-        let is_inside = match (&range.end, &behind.end) {
-            (Some(end), Some(last)) => end <= last,
-            (_, None) => true,
-            (None, Some(_)) => false,
-        };
-        (is_inside && close > open + 1).then(|| self.shard(&tagged))
+        let shard = |tag| ShardId::new(jump(seahash::hash(tag), self.shards));
+        self.only().or_else(|| range_tag(range).map(shard))
     }
 
     /// Returns the shard of a cluster with one shard.

@@ -15,7 +15,7 @@ use crate::key::{Key, Pattern};
 use crate::protocol::outcome::Outcome;
 use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule};
 use crate::transaction::Transact;
-use crate::two_phase::{Decide, Decision, Finish, FinishWithoutTime, Prepare};
+use crate::two_phase::{Decide, Decision, Finish, Prepare};
 use crate::view::Record;
 
 /// One entry of a shard's log: a command, and everything else that its outcome depends on.
@@ -81,8 +81,8 @@ pub enum Command {
     Prepare(Prepare),
     /// Decides a transaction across shards that this shard coordinates. Proposed by nodes.
     Decide(Decide),
-    /// As `Finish`, in logs that were written when decisions had no time.
-    FinishWithoutTime(FinishWithoutTime),
+    /// Applies a decision on this shard. Proposed by nodes.
+    Finish(Finish),
     /// Ends a request for a transaction across shards that did nothing, with this answer: no other
     /// attempt at the request commits from here on. On the coordinator's shard; proposed by nodes.
     Conclude(Box<Outcome>),
@@ -105,18 +105,18 @@ pub enum Command {
     },
     /// Changes the bounds of the shard's change log.
     Retain(Retention),
-    /// Applies a decision on this shard. Proposed by nodes.
-    Finish(Finish),
+    /// Does nothing besides its stamp. Unlike `Tick`, it runs no schedule. Proposed by the leader.
+    Noop,
     /// Adds a part of a backup to a shard that serves nobody yet.
     Restore(Box<RestoredPart>),
-    /// Bounds the data under a prefix. Needs protocol version 2.
+    /// Bounds the data under a prefix.
     SetQuota {
         /// The keys: all that begin as the pattern does.
         prefix: Pattern,
         /// The limit of all shards together; `None` removes the quota.
         limit: Option<QuotaLimit>,
     },
-    /// Lets the schedules run that a restore has paused. Needs protocol version 3.
+    /// Lets the schedules run that a restore has paused.
     Unpause,
 }
 
@@ -130,7 +130,7 @@ impl Command {
             Command::Point { .. } | Command::RemoveName { .. } | Command::Canary { .. } => true,
             Command::Schedule(_) | Command::Unschedule { .. } | Command::Retain(_) => true,
             Command::Tick | Command::SwitchProfile(_) | Command::Prepare(_) => false,
-            Command::Decide(_) | Command::Finish(_) | Command::FinishWithoutTime(_) => false,
+            Command::Decide(_) | Command::Finish(_) | Command::Noop => false,
             Command::Forget(_) | Command::Conclude(_) => false,
             Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
         }
@@ -162,9 +162,8 @@ impl fmt::Display for Command {
             Command::FinishUpload { .. } => "the end of an upload in parts",
             Command::Prepare(_) => "prepare a transaction across shards",
             Command::Decide(_) => "decide a transaction across shards",
-            Command::Finish(_) | Command::FinishWithoutTime(_) => {
-                "finish a transaction across shards"
-            }
+            Command::Finish(_) => "finish a transaction across shards",
+            Command::Noop => "a no-op",
             Command::Conclude(_) => "conclude a transaction across shards that did nothing",
             Command::Forget(_) => "forget finished transactions across shards",
             Command::Point { .. } => "point a name to a component",

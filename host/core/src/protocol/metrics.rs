@@ -11,7 +11,7 @@ use crate::key::Key;
 use crate::protocol::info::{ClientUsage, DiskUse, ReplicaStatus};
 
 /// The figures of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMetrics {
     pub node: NodeId,
     /// The version of the node's program.
@@ -33,8 +33,6 @@ pub struct NodeMetrics {
     pub components: Vec<(Name, ComponentHash)>,
     /// The principals of the access list that have asked for something.
     pub clients: Vec<(Name, ClientUsage)>,
-    /// The answer to a request of its own, which older nodes do not know.
-    #[serde(skip)]
     pub activity: NodeActivity,
 }
 

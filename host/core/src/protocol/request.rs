@@ -17,8 +17,8 @@ use crate::placement::PlacementChange;
 use crate::protocol::command::Command;
 use crate::transaction::{Read, Transact};
 
-/// The newest version of the protocol that this program knows. `aspen-node` lists the versions.
-pub const PROTOCOL_VERSION: u32 = 4;
+/// The newest version of the protocol that this binary knows.
+pub const PROTOCOL_VERSION: u32 = 1;
 
 /// A request to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,10 +150,9 @@ pub enum Request {
     AddSignature { name: Name, signature: Box<Signature> },
     /// Read a page of the audit log: events with a higher number than `after`. Any node.
     Audit { kind: AuditKind, after: u64 },
-    /// Get further figures of this node.
-    Activity,
-    /// Add a node, whose program knows the protocol up to `version`. Answered as `Place`. Programs before version 3 ask
-    /// with `Place`.
+    /// Get a time that is no earlier than any commit of a shard so far. Leader of `shard` only.
+    Time { shard: ShardId },
+    /// Add a node whose binary knows the protocol up to `version`. Answered as `Place`.
     Join { address: String, version: u32 },
     /// Bound the units of work that each node does in a second for the keys of a prefix; `None` removes the bound. Any node.
     SetBudget { prefix: Pattern, units: Option<NonZeroU32> },

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessList, AuditEvent, Permission};
 use crate::function::{CallNote, FunctionStatistics, Manifest};
-use crate::ids::{LogIndex, Name, NodeId, Revision, TxnId, Version};
+use crate::ids::{LogIndex, Name, NodeId, Revision, Timestamp, TxnId, Version};
 use crate::key::Key;
 use crate::protocol::info::{
     BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo,
     LeasePage, NodeStatus, ViewInfo,
 };
-use crate::protocol::metrics::{NodeActivity, NodeMetrics};
+use crate::protocol::metrics::NodeMetrics;
 use crate::protocol::outcome::Outcome;
 use crate::protocol::page::{ChangesPage, Page};
 use crate::refusal::Refusal;
@@ -113,8 +113,8 @@ pub enum Response {
     SignatureAdded,
     /// To `Audit`: events with their numbers, the oldest first.
     Audit(Vec<(u64, AuditEvent)>),
-    /// To `Activity`.
-    Activity(Box<NodeActivity>),
+    /// To `Time`.
+    Time(Timestamp),
     /// To `SetBudget` and `Budgets`: in order of prefixes.
     Budgets(Vec<BudgetUsage>),
 }

@@ -84,11 +84,6 @@ impl Retention {
 }
 
 impl ChangeLog {
-    /// A change log that keeps nothing.
-    pub fn off() -> Self {
-        Self { retention: Retention::NONE, ..Self::default() }
-    }
-
     /// Returns true if change sets are kept.
     pub fn is_on(&self) -> bool {
         self.retention.is_on()

@@ -17,7 +17,6 @@ use sha2::{Digest as _, Sha256};
 use crate::codec::encode;
 use crate::ids::{ComponentHash, LogIndex, hex};
 use crate::key::KeyRange;
-use crate::state::change_log::ChangeLog;
 use crate::state::resident::Resident;
 use crate::state::shard::Header;
 use crate::view::{HostError, Record, View};
@@ -188,11 +187,7 @@ impl Parts {
         for (upload, staged) in uploads.iter() {
             self.add(Part::Upload, &[&encode(upload), &encode(staged)]);
         }
-        let change_log = encode(change_log);
-        // A program without a change log comes to the same hash until an entry turns the change log on.
-        if change_log != encode(&ChangeLog::off()) {
-            self.add(Part::ChangeLog, &[&change_log]);
-        }
+        self.add(Part::ChangeLog, &[&encode(change_log)]);
         quotas.iter().for_each(|quota| self.add(Part::Quota, &[&encode(quota)]));
     }
 }

@@ -24,10 +24,6 @@ pub struct Vote {
 /// The decision on an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// A commit as it was written when decisions had no time: each shard has a time of its own for it.
-    CommitWithoutTime { branch: Branch, prepare_ids: Vec<(ShardId, u64)> },
-    /// Nothing is done.
-    Abort,
     /// The attempt is done.
     Commit {
         /// The branch that is done.
@@ -37,6 +33,8 @@ pub enum Decision {
         /// The commit time, the same on all shards: entry time of the decision.
         time: Timestamp,
     },
+    /// Nothing is done.
+    Abort,
 }
 
 /// One of the two lists of operations of a transaction.
@@ -93,14 +91,10 @@ impl Decision {
 
     /// Returns the last steps of a commit, on the shards other than the coordinator's.
     pub fn finishes(&self, txn: TxnId) -> Vec<(ShardId, Finish)> {
-        let (branch, prepare_ids, time) = match self {
-            Decision::Abort => return vec![],
-            Decision::CommitWithoutTime { branch, prepare_ids } => (*branch, prepare_ids, None),
-            Decision::Commit { branch, prepare_ids, time } => (*branch, prepare_ids, Some(*time)),
-        };
+        let Decision::Commit { branch, prepare_ids, time } = self else { return vec![] };
         let finish = |(shard, prepare_id): &(ShardId, u64)| {
             let prepare_id = Some(*prepare_id);
-            (*shard, Finish { txn, prepare_id, branch: Some(branch), time })
+            (*shard, Finish { txn, prepare_id, branch: Some(*branch), time: Some(*time) })
         };
         prepare_ids.iter().map(finish).collect()
     }
@@ -109,9 +103,7 @@ impl Decision {
     pub fn branch(&self) -> Option<Branch> {
         match self {
             Decision::Abort => None,
-            Decision::CommitWithoutTime { branch, .. } | Decision::Commit { branch, .. } => {
-                Some(*branch)
-            }
+            Decision::Commit { branch, .. } => Some(*branch),
         }
     }
 }

@@ -33,21 +33,6 @@ pub struct Finish {
     pub prepare_id: Option<u64>,
     /// The branch to apply; `None`: nothing.
     pub branch: Option<Branch>,
-    /// The commit time, to which entry time rises. `None`: nothing is applied, or the decision has no time.
+    /// The commit time, to which entry time rises. `None`: nothing is applied.
     pub time: Option<Timestamp>,
-}
-
-/// A [`Finish`] as it was written when decisions had no time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FinishWithoutTime {
-    pub txn: TxnId,
-    pub prepare_id: Option<u64>,
-    pub branch: Option<Branch>,
-}
-
-impl From<&FinishWithoutTime> for Finish {
-    fn from(finish: &FinishWithoutTime) -> Finish {
-        let FinishWithoutTime { txn, prepare_id, branch } = *finish;
-        Finish { txn, prepare_id, branch, time: None }
-    }
 }

@@ -20,7 +20,8 @@ use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
 use aspen_core::protocol::{
     At, ChangesFrom, ChangesPage, ChangesRequest, Command, Consistency, DryRun, LeaseInfo,
-    NodeActivity, Outcome, Query, QueryReply, Request, Response, ScanRequest, Upload, UploadPart,
+    NodeActivity, NodeMetrics, Outcome, Query, QueryReply, Request, Response, ScanRequest, Upload,
+    UploadPart,
 };
 use aspen_core::state::{FirstRun, NewSchedule, Retention};
 use aspen_core::transaction::{Expectation, Expiry, Operation, Read, Transact, WriteOp};
@@ -67,7 +68,14 @@ fn write(command: Command) -> Request {
 
 fn call(component: &str, reads: Vec<Read>) -> Call {
     let component = component.parse().unwrap();
-    Call { key: key("k"), component, function: "sell".into(), args: Default::default(), reads }
+    Call {
+        key: key("k"),
+        component,
+        function: "sell".into(),
+        args: Default::default(),
+        reads,
+        scope: Default::default(),
+    }
 }
 
 /// Reads `r` and the keys of `p/`; then writes `w` and gets `g`, else deletes `d`.
@@ -136,7 +144,7 @@ fn about_nodes() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Status, vec!["observe"]),
         (Request::Disk, vec!["observe"]),
         (Request::Usage, vec!["observe"]),
-        (Request::Activity, vec!["observe"]),
+        (Request::Time { shard: SHARD }, vec![]),
         (Request::Budgets, vec!["observe"]),
         (Request::SetBudget { prefix: Pattern::all(), units: None }, vec!["admin"]),
         (Request::Join { address: "a".into(), version: 3 }, vec!["join"]),
@@ -372,7 +380,8 @@ fn answer_has_only_what_its_client_may_see() {
 
     let activity = |keys: &[&str]| {
         let hot_keys = keys.iter().map(|text| (key(text), 1)).collect();
-        Response::Activity(Box::new(NodeActivity { hot_keys, ..NodeActivity::default() }))
+        let activity = NodeActivity { hot_keys, ..NodeActivity::default() };
+        Response::Metrics(Box::new(NodeMetrics { activity, ..NodeMetrics::default() }))
     };
     assert_eq!(see(activity(&["a1", "b1"])), activity(&["a1"]));
 

@@ -1,10 +1,8 @@
 //! Golden vectors of permissions: the access list, its changes, and refusals.
 
 use aspen_core::access::{AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Signature};
-use aspen_core::function::{GuestFault, Histogram};
-use aspen_core::ids::{
-    Caller, CallerPrincipal, ComponentHash, ComponentRef, Name, NodeId, ShardId, Timestamp,
-};
+use aspen_core::function::{CallScope, GuestFault, Histogram};
+use aspen_core::ids::{Caller, CallerPrincipal, ComponentHash, Name, NodeId, ShardId, Timestamp};
 use aspen_core::protocol::{
     BudgetUsage, ClientUsage, Command, ErrorReply, Outcome, Request, RequestKind, RequestMetrics,
     Response,
@@ -21,8 +19,8 @@ fn access_is_pinned() {
     check(Request::Access, "011f");
     check(Request::Usage, "0121");
     check(Request::Metrics, "0122");
-    check(Request::Activity, "0126");
-    check(Response::Activity(Box::default()), "01220000000000000000");
+    check(Request::Time { shard: ShardId::new(3) }, "012603");
+    check(Response::Time(Timestamp::new(300)), "0122ac02");
     let change = Request::ChangeAccess;
     let permissions = vec!["read:a*".parse().unwrap()];
     check(
@@ -44,7 +42,6 @@ fn access_is_pinned() {
     let patterns = || vec!["a*".parse().unwrap()];
     let reach = AccessChange::SetReach { names: "n".parse().unwrap(), keys: patterns() };
     check(change(reach), "012004016e0102612a");
-    check(ComponentRef::Confined { name: name("n"), keys: patterns() }, "0102016e0102612a");
     check(GuestFault::OutOfReach { keys: "a*".parse().unwrap() }, "010c02612a");
     let mut list = AccessList::founded([by]);
     list.reaches.insert("n".parse().unwrap(), patterns());
@@ -92,7 +89,7 @@ fn quotas_signatures_and_audit_are_pinned() {
         limit: 8,
         share: 2,
     };
-    check(over, "012602612a010802");
+    check(over, "012502612a010802");
     let (component, publisher) = (ComponentHash::new([7; 32]), Caller::new([7; 32]));
     let signature = Box::new(Signature { component, publisher, bytes: "s".into() });
     check(Request::AddSignature { name: name(), signature }, &format!("0124016e{key}{key}0173"));
@@ -102,19 +99,13 @@ fn quotas_signatures_and_audit_are_pinned() {
     let (time, node, from) = (Timestamp::new(300), NodeId::new(2), Some("f".into()));
     let event = AuditEvent { time, node, by: "b".into(), from, what: "w".into(), count: 3 };
     check(Response::Audit(vec![(9, event)]), "01210109ac02020162010166017703");
-    let principal = || Some(CallerPrincipal { name: name(), roles: vec![name()] });
-    check(
-        ComponentRef::Name(name()).stamped(Some(vec![prefix()]), principal()),
-        "0103016e010102612a016e01016e",
-    );
-    check(
-        ComponentRef::Hash(component).stamped(None, principal()),
-        &format!("0104{key}016e01016e"),
-    );
+    let principal = Some(Box::new(CallerPrincipal { name: name(), roles: vec![name()] }));
+    let scope = CallScope { keys: Some(vec![prefix()]), principal, single_tag: true };
+    check(scope, "01010102612a01016e01016e01");
 }
 
 #[test]
-fn protocol_version_3_is_pinned() {
+fn joins_and_budgets_are_pinned() {
     let prefix = || "a*".parse().unwrap();
     check(Command::Unpause, "0118");
     check(Request::Join { address: "a".into(), version: 3 }, "0127016103");

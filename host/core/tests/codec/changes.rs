@@ -59,11 +59,12 @@ fn calls_in_the_past_are_pinned() {
         function: "f".into(),
         args: "a".into(),
         reads: vec![],
+        scope: Default::default(),
     };
     let query = Query { shard, call, consistency: Consistency::Linearizable, dry_run: true };
     check(
         Request::QueryPast { query, at: At::Revision(revision) },
-        &format!("011a02016b01{hash}0166016100000100ac02"),
+        &format!("011a02016b01{hash}0166016100000000000100ac02"),
     );
     check(Request::Rehearse { shard, revision, component }, &format!("011e02ac02{hash}"));
     let reply = |outcome| QueryReply { outcome, dry_run: None };

@@ -32,7 +32,7 @@ use aspen_core::transaction::{
     Relation, Transact, WriteOp,
 };
 use aspen_core::two_phase::{
-    Branch, CommitReply, Decide, Decision, Finish, FinishWithoutTime, FunctionRun, Prepare, Vote,
+    Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Prepare, Vote,
 };
 use aspen_core::view::Record;
 use bytes::Bytes;
@@ -109,7 +109,14 @@ fn transaction() -> Transact {
 fn commands() -> [Command; 25] {
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = Bytes::from_static(&[1, 0]);
-    let call = Call { key: key("c"), component, function: "f".into(), args, reads: vec![] };
+    let call = Call {
+        key: key("c"),
+        component,
+        function: "f".into(),
+        args,
+        reads: vec![],
+        scope: Default::default(),
+    };
     let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"w") };
     [
         Command::OpenSession,
@@ -120,14 +127,10 @@ fn commands() -> [Command; 25] {
         Command::Prepare(Prepare { txn: txn(), part: Transact::default() }),
         Command::Decide(Decide {
             txn: txn(),
-            decision: commit_without_time(),
+            decision: Decision::Abort,
             answer: CommitReply::Results(vec![]),
         }),
-        Command::FinishWithoutTime(FinishWithoutTime {
-            txn: txn(),
-            prepare_id: Some(4),
-            branch: Some(Branch::Otherwise),
-        }),
+        Command::Noop,
         Command::Forget(vec![txn()]),
         Command::Point { name: Name::new("n").unwrap(), component: ComponentHash::new([7; 32]) },
         Command::RemoveName { name: Name::new("n").unwrap() },
@@ -154,7 +157,7 @@ fn commands() -> [Command; 25] {
             name: Name::new("n").unwrap(),
             component: ComponentHash::new([7; 32]),
         },
-        Command::Decide(Decide { txn: txn(), decision: commit_without_time(), answer: called() }),
+        Command::Decide(Decide { txn: txn(), decision: commit(), answer: called() }),
         Command::Conclude(Box::new(Outcome::Refused(Refusal::AttemptOver))),
         Command::Resume { gap_ms: 300 },
         Command::Transact(Transact {
@@ -209,11 +212,6 @@ fn commit() -> Decision {
     Decision::Commit { branch: Branch::Then, prepare_ids, time }
 }
 
-fn commit_without_time() -> Decision {
-    let prepare_ids = vec![(ShardId::new(3), 4)];
-    Decision::CommitWithoutTime { branch: Branch::Then, prepare_ids }
-}
-
 #[test]
 fn entries_are_pinned() {
     // form 1, stamp 300, seed 5, caller, session 1, sequence 2, acknowledged 1, then the command
@@ -221,28 +219,28 @@ fn entries_are_pinned() {
     let tails = [
         "00",
         "010b00016b0000016b010100016b020200016b030200016b040000017600016b0401010100016b0402020200016b0403030200016b0404000301016101016202000101610101620201030a0100016101760001000161017601010001610176020301000161017603ac0201010162010201620000016702ac0203030403010001",
-        "020163000462616e6b016602010000",
+        "020163000462616e6b016602010000000000",
         "03016e0177",
         "10",
         "0bac02020900000000",
-        "0cac02020900000103040000",
-        "0dac02020901040101",
+        "0cac020209010000",
+        "15",
         "0f01ac020209",
         "06016e0707070707070707070707070707070707070707070707070707070707070707",
         "08016e",
         "07016e01070707070707070707070707070707070707070707070707070707070707070705",
-        "09016e0163000462616e6b01660201000000ac0201ac02",
+        "09016e0163000462616e6b01660201000000000000ac0201ac02",
         "0a016e",
         "11ac02",
         "12",
         "040707070707070707070707070707070707070707070707070707070707070707ac02050177",
         "05016e0707070707070707070707070707070707070707070707070707070707070707",
-        "0cac020209000001030401000462616e6b016b07070707070707070707070707070707070707070707070707070707070707070166000201000902010268690c",
+        "0cac0202090000010304ac0201000462616e6b016b07070707070707070707070707070707070707070707070707070707070707070166000201000902010268690c",
         "0e001c",
         "13ac02",
         "01000105ac020000",
-        "0cac0202090200010304ac020000",
-        "15ac0202090104010101ac02",
+        "0cac0202090000010304ac020000",
+        "0dac0202090104010101ac02",
         "16070103ac02040101016b0176010506030001",
     ];
     for (command, tail) in commands().into_iter().zip(tails) {
@@ -305,8 +303,7 @@ fn outcomes_are_pinned() {
     check(Outcome::Ticked, "0110");
     let vote = Vote { prepare_id: 4, reads_hold: true, then: vec![], otherwise: vec![] };
     check(Outcome::Prepared(vote), "010d04010000");
-    check(Outcome::Decided(commit_without_time()), "010e0000010304");
-    check(Outcome::Decided(commit()), "010e0200010304ac02");
+    check(Outcome::Decided(commit()), "010e0000010304ac02");
     check(Outcome::Decided(Decision::Abort), "010e01");
     check(Outcome::Finished, "010f");
     check(Outcome::Scheduled { due: time }, "010b04");
@@ -321,7 +318,7 @@ fn outcomes_are_pinned() {
     check(Outcome::Refused(Refusal::UploadIncomplete), "010016");
     check(Outcome::Refused(Refusal::ComponentChanged), "01001d");
     let lease = LeaseId::new(2).on(ShardId::new(0));
-    check(Outcome::Refused(Refusal::LeaseElsewhere { lease }), "01002582808080808040");
+    check(Outcome::Refused(Refusal::LeaseElsewhere { lease }), "01002482808080808040");
     check(Outcome::PartStored { bytes: 300 }, "0108ac02");
 }
 
@@ -401,12 +398,13 @@ fn scans_and_views_are_pinned() {
         function: "f".into(),
         args: Bytes::from_static(b"a"),
         reads: vec![],
+        scope: Default::default(),
     };
     let consistency = Consistency::Stale { max_age_ms: 300 };
     let hash = "07".repeat(32);
     check(
         Request::Query(Query { shard, call, consistency, dry_run: true }),
-        &format!("010a02016b01{hash}016601610001ac0201"),
+        &format!("010a02016b01{hash}016601610000000001ac0201"),
     );
     let did = DryRun {
         reads: vec![(key("a"), Version::new(300))],

@@ -195,6 +195,7 @@ pub fn call(function: &str) -> Command {
         function: function.into(),
         args,
         reads: vec![],
+        scope: Default::default(),
     })
 }
 

@@ -6,18 +6,21 @@
 
 use std::fmt::{self, Display, Write};
 
-use aspen_core::function::GuestFault;
+use aspen_core::function::{FUEL_CAUSE, GuestFault};
 use aspen_core::view::HostError;
 use wasmtime::{Trap, WasmBacktrace};
 
 use crate::host::call_stop::CallStop;
-use crate::instrument::labels::slots_exceeded;
+use crate::instrument::labels::{function_name, slots_exceeded};
 
 /// The beginning of wasmtime's text for a result that is too large. The text has no type.
 const TOO_MUCH_DATA: &str = "too much data is being copied";
 
 /// Enough for the text that has an address.
 const BEGINNING_BYTES: usize = 80;
+
+/// Functions named when the fuel ends: the innermost is often a helper such as `memcpy`.
+const FUNCTIONS_NAMED_MAX: usize = 3;
 
 /// The progress of a call when an error ended it.
 pub(super) struct CallState {
@@ -53,10 +56,13 @@ pub(super) fn call_fault(
 
 /// Returns the cause of a guest's fault in words, where the fault alone does not tell it.
 pub(super) fn cause(error: &wasmtime::Error) -> Option<String> {
-    if error.is::<CallStop>() {
-        return None;
+    match error.downcast_ref::<CallStop>() {
+        Some(CallStop::Guest(GuestFault::OutOfFuel)) => return running_functions(error),
+        Some(_) => return None,
+        None => {}
     }
     match error.downcast_ref::<Trap>() {
+        Some(Trap::OutOfFuel) => running_functions(error),
         Some(Trap::UnreachableCodeReached) => {
             let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
             let slots = slots_exceeded(frames.map(|at| (at.module().name(), at.func_name())))?;
@@ -75,6 +81,16 @@ pub(super) fn cause(error: &wasmtime::Error) -> Option<String> {
             (!text.starts_with(TOO_MUCH_DATA)).then_some(text)
         }
     }
+}
+
+/// Names the innermost functions at the end of the fuel. This is one sample of a profile: a function
+/// is on the stack with a probability equal to its share of the fuel.
+fn running_functions(error: &wasmtime::Error) -> Option<String> {
+    let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
+    let mut names: Vec<_> = frames.filter_map(|at| function_name(at.func_name()?)).collect();
+    names.dedup();
+    names.truncate(FUNCTIONS_NAMED_MAX);
+    (!names.is_empty()).then(|| format!("{FUEL_CAUSE}{}", names.join(", called by ")))
 }
 
 /// Returns true if the guest used an address that is negative as a signed number. Wasmtime gives the address

@@ -35,7 +35,7 @@ pub(super) fn check_import(
             "a function has no clock, files or randomness of its own, but aspen:function/context: {}",
             toolchain().without_wasi()
         ),
-        false => "offered are aspen:function/store@0.1.1 and aspen:function/context@0.1.1".into(),
+        false => "offered are aspen:function/store@0.1.0 and aspen:function/context@0.1.0".into(),
     };
     let item = types.component_item_for_import(name);
     let Some(ComponentEntityType::Instance(id)) = item.map(|item| item.ty) else {

@@ -7,7 +7,7 @@ use std::ptr::NonNull;
 
 use aspen_core::function::{CAUSE, CallInput, GuestFault};
 use aspen_core::ids::{Caller, CallerPrincipal, Revision, ShardId};
-use aspen_core::key::Key;
+use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::ShardRouter;
 use aspen_core::view::View;
 
@@ -37,8 +37,8 @@ pub(crate) struct CallData {
     router: ShardRouter,
     /// The call's writes.
     pub overlay: Overlay,
-    /// The revision that the writes will have.
-    pub revision: Revision,
+    /// The revision that the writes will have; `None` in a cross-shard call.
+    pub revision: Option<Revision>,
     pub time_ms: u64,
     /// The source of chance, from the entry.
     pub seed: u64,
@@ -62,7 +62,7 @@ impl CallData {
             view: unsafe { ErasedView::new(view) },
             shard: input.shard,
             router: input.router,
-            overlay: Overlay::new(input.revision),
+            overlay: Overlay::new(input.revision.unwrap_or_default()),
             revision: input.revision,
             time_ms: input.time.get(),
             seed: input.seed,
@@ -94,6 +94,20 @@ impl CallData {
             return Err(GuestFault::WrongShard { key, shard }.into());
         }
         Ok(key)
+    }
+
+    /// Returns a fault unless this shard has every key of `range`: a part of a range would pass for
+    /// the whole.
+    pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), CallStop> {
+        let shard = self.router.range_shard(range);
+        if shard == Some(self.shard) || range.is_empty() {
+            return Ok(());
+        }
+        let fault = match (shard, Key::new(range.start.clone())) {
+            (Some(shard), Ok(key)) => GuestFault::WrongShard { key, shard },
+            _ => GuestFault::RangeSpansShards { keys: Pattern::around(range) },
+        };
+        Err(fault.into())
     }
 
     /// Keeps a line of the log, within the limits. The cause of a fault takes the place of the last line if no

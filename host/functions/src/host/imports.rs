@@ -31,7 +31,8 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
     let mut context = linker.instance(CONTEXT)?;
     context.func_wrap("revision", |mut ctx: Ctx<'_>, (): ()| {
         charge(&mut ctx, HOST_CALL_FUEL, 8)?;
-        Ok((ctx.data().revision.get(),))
+        let revision = ctx.data().revision.ok_or(CallStop::Guest(GuestFault::RevisionUnknown))?;
+        Ok((revision.get(),))
     })?;
     context.func_wrap("time-ms", |mut ctx: Ctx<'_>, (): ()| {
         charge(&mut ctx, HOST_CALL_FUEL, 8)?;
@@ -126,13 +127,13 @@ fn get_many(
     if names.len() > KEYS_ASKED_MAX {
         return Err(CallStop::from(GuestFault::KeyOrValueLength).into());
     }
-    let mut found = Vec::with_capacity(names.len());
+    let mut keys = Vec::with_capacity(names.len());
     for at in 0..names.len() {
         let Some(name) = names.get(&mut ctx, at) else { break };
-        let key = key(&mut ctx, &name?)?;
-        found.push(read(&mut ctx, &key)?);
+        keys.push(key(&mut ctx, &name?)?);
     }
-    Ok((found,))
+    ctx.data().view().prefetch(&keys).map_err(CallStop::from)?;
+    Ok((keys.iter().map(|key| read(&mut ctx, key)).collect::<wasmtime::Result<_>>()?,))
 }
 
 fn exists(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(bool,)> {
@@ -150,6 +151,7 @@ fn scan(mut ctx: Ctx<'_>, args: ScanArgs) -> wasmtime::Result<(Page,)> {
     charge(&mut ctx, SCAN_FUEL, bytes)?;
     let copy = |list: &WasmList<u8>| Bytes::copy_from_slice(list.as_le_slice(&ctx));
     let range = KeyRange { start: copy(&start), end: end.as_ref().map(copy) };
+    ctx.data().check_range(&range)?;
     let limit = SCAN_ENTRIES_MAX.min(limit as usize);
     let mut left = ctx.get_fuel()?;
     let mut pay = |bytes: usize| {

@@ -3,9 +3,11 @@
 //! The instrumentation takes the stack share of each function from here, and the upload check takes
 //! numbers to compare with its limits. The module is valid: the caller has checked it.
 
+use std::collections::BTreeMap;
+
 use wasmparser::{
-    BinaryReaderError, FuncType, FuncValidatorAllocations, FunctionBody, OperatorsReader, Parser,
-    Payload, ValType, ValidPayload, Validator,
+    BinaryReaderError, FuncType, FuncValidatorAllocations, FunctionBody, KnownCustom, Name,
+    NameSectionReader, OperatorsReader, Parser, Payload, ValType, ValidPayload, Validator,
 };
 
 use crate::profile::engine::features;
@@ -13,6 +15,9 @@ use crate::profile::limits::{FRAME_SLOTS, STACK_SLOTS};
 
 /// Bytes of a body that cost one slot.
 const BODY_BYTES_PER_SLOT: usize = 32;
+
+/// Bytes kept of the name of a function: three names fit in one line of a message.
+const NAME_BYTES_MAX: usize = 80;
 
 /// Facts about one function of a core module.
 #[derive(Clone, Debug)]
@@ -47,6 +52,8 @@ pub(crate) struct ModuleFacts {
     pub globals: u32,
     pub(super) types: Vec<FuncType>,
     pub(super) has_global_section: bool,
+    /// The beginning of each function's name, by index, if the module has a name section.
+    pub(super) names: BTreeMap<u32, String>,
 }
 
 /// Reads a valid core module.
@@ -81,6 +88,11 @@ pub(crate) fn facts(module: &[u8]) -> Result<ModuleFacts, BinaryReaderError> {
                 facts.globals += section.count();
                 facts.has_global_section = true;
             }
+            Payload::CustomSection(section) => {
+                if let KnownCustom::Name(section) = section.as_known() {
+                    facts.names = function_names(section);
+                }
+            }
             _ => {}
         }
         if let ValidPayload::Func(function, body) = validator.payload(&payload)? {
@@ -92,6 +104,18 @@ pub(crate) fn facts(module: &[u8]) -> Result<ModuleFacts, BinaryReaderError> {
         }
     }
     Ok(facts)
+}
+
+/// Reads names up to the first malformed one: validation ignores custom sections, and so must this.
+fn function_names(section: NameSectionReader<'_>) -> BTreeMap<u32, String> {
+    let names = section.into_iter().map_while(Result::ok).filter_map(|names| match names {
+        Name::Function(names) => Some(names.into_iter().map_while(Result::ok)),
+        _ => None,
+    });
+    let printable = |name: &str| {
+        name[..name.floor_char_boundary(NAME_BYTES_MAX)].replace(char::is_control, "?")
+    };
+    names.flatten().map(|naming| (naming.index, printable(naming.name))).collect()
 }
 
 fn function_facts(

@@ -1,9 +1,8 @@
-//! Labels in compiled code, which tell how deep the calls were when a guest stopped.
+//! Labels in compiled code, which say where a guest stopped and how deep its calls were.
 //!
-//! The counter of call depth ends a call by `unreachable`, as a panic does. So each function is named by its
-//! share, and its module by a number and its slots. Wasmtime returns these names with the frames of a trap.
-//! Promises to change neither code nor fuel. Code that an older program kept on disk has no labels: then
-//! nothing is known about the depth.
+//! The depth counter ends a call by `unreachable`, as a panic does. So each function is labelled
+//! `SHARE NAME`, and its module `NUMBER/SLOTS`. Wasmtime returns these labels with the frames of a
+//! trap. Guarantees to change neither code nor fuel.
 
 use wasm_encoder::{NameMap, NameSection};
 
@@ -13,7 +12,9 @@ use super::facts::ModuleFacts;
 pub(super) fn labels(number: usize, slots: u32, facts: &ModuleFacts) -> NameSection {
     let mut functions = NameMap::new();
     for (at, function) in facts.functions.iter().enumerate() {
-        functions.append((facts.imports + at) as u32, &function.share().to_string());
+        let index = (facts.imports + at) as u32;
+        let name = facts.names.get(&index).map_or("", String::as_str);
+        functions.append(index, &format!("{} {name}", function.share()));
     }
     let mut names = NameSection::new();
     names.module(&format!("{number}/{slots}"));
@@ -26,7 +27,7 @@ pub(super) fn labels(number: usize, slots: u32, facts: &ModuleFacts) -> NameSect
 pub(crate) fn slots_exceeded<'a>(
     mut frames: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>,
 ) -> Option<u32> {
-    let share = |function: Option<&str>| function?.parse::<u32>().ok();
+    let share = |function: Option<&str>| function?.split(' ').next()?.parse::<u32>().ok();
     let (module, function) = frames.next()?;
     let slots = module?.split_once('/')?.1.parse().ok()?;
     let mut needed = share(function)?;
@@ -34,6 +35,15 @@ pub(crate) fn slots_exceeded<'a>(
         needed = needed.saturating_add(share(function)?);
     }
     (needed > slots).then_some(slots)
+}
+
+/// Returns the name in the label of a function, without the hash that rustc appends; `None` if the
+/// module was stripped.
+pub(crate) fn function_name(label: &str) -> Option<&str> {
+    let name = label.split_once(' ')?.1;
+    let is_hash = |hash: &str| hash.len() == 16 && hash.bytes().all(|c| c.is_ascii_hexdigit());
+    let plain = name.rsplit_once("::h").filter(|(_, hash)| is_hash(hash));
+    Some(plain.map_or(name, |(name, _)| name)).filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]

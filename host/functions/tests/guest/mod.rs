@@ -117,7 +117,7 @@ impl Shard {
             args: &args,
             shard: self.shard,
             router: self.router,
-            revision: Revision::new(7),
+            revision: Some(Revision::new(7)),
             time: Timestamp::new(1_000),
             seed: 42,
             caller: Caller::LOCAL,

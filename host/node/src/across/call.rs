@@ -142,8 +142,14 @@ mod tests {
             Read::Range { range: KeyRange::prefix("ours/"), unchanged_since, shard: None },
         ];
         let component = ComponentRef::Hash(ComponentHash::new([0; 32]));
-        let call =
-            Call { key: key("k"), component, function: "f".into(), args: Bytes::new(), reads };
+        let call = Call {
+            key: key("k"),
+            component,
+            function: "f".into(),
+            args: Bytes::new(),
+            reads,
+            scope: Default::default(),
+        };
         let found = ["mine", "ours/1", "read by the function"].map(|text| {
             let actual = Actual { version: Version::new(1), mod_revision: Revision::new(1) };
             is_own(

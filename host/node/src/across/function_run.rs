@@ -1,15 +1,17 @@
-//! Runs of a function across shards, each on more records, until the function misses none.
+//! Runs a cross-shard call repeatedly, each time on more records, until the function misses none.
 //!
-//! Promises that the reads of a run are all that the function was told. Leaves out whether they
-//! were true at one moment (`call.rs`).
+//! Guarantees that the read set of a run has everything that the function saw, and that the call's
+//! time is no earlier than any record that it saw. Out of scope: validating the reads (`call.rs`).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_core::across::{Need, ReadAhead};
-use aspen_core::apply::{call_within_reach, resolve};
+use aspen_core::apply::{call_in_scope, resolve};
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::function::{Call, CallInput, CallResult};
-use aspen_core::ids::{Caller, ComponentHash, ShardId};
-use aspen_core::key::KeyRange;
+use aspen_core::ids::{Caller, ComponentHash, Revision, ShardId, Timestamp};
+use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::TXN_SHARDS_MAX;
 use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::{Consistency, ErrorReply, Page, Request, Response, ScanRequest};
@@ -24,7 +26,7 @@ use tokio::time::Instant;
 use crate::ask::ask;
 use crate::context::NodeContext;
 use crate::functions::run_in_background;
-use crate::limits::{PREPARE_WAIT, READ_AHEAD_RUNS_MAX};
+use crate::limits::PREPARE_WAIT;
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, failed};
 
@@ -67,9 +69,10 @@ pub async fn run(
     let (component, code, header) = resolved(home, call).await?;
     let mut known = ReadAhead::new(component, code);
     let seed = rand::random();
-    let time = home.now();
-    for _ in 0..READ_AHEAD_RUNS_MAX {
-        let (functions, own) = (node.functions().clone(), call.clone());
+    let mut clock = CallClock { time: home.now(), covered: BTreeMap::new() };
+    // Each round adds a read, and `ReadAhead` refuses more reads than a transaction may have.
+    loop {
+        let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
         let work = move || {
             let input = CallInput {
                 component,
@@ -78,15 +81,15 @@ pub async fn run(
                 // Every key is at home.
                 shard: ShardId::new(0),
                 router: ShardRouter::new(1).expect("one shard is allowed"),
-                revision: header.revision.next(),
+                revision: is_planted(Defect::GuessedRevision).then(|| header.revision.next()),
                 time,
                 seed,
                 caller,
-                principal: own.component.principal(),
+                principal: own.scope.principal.as_deref(),
                 profile: header.profile,
             };
             let begun = Instant::now();
-            let result = call_within_reach(&*functions, &known, &input, &own.component);
+            let result = call_in_scope(&*functions, &known, &input, &own);
             let fuel = result.as_ref().ok().map(|result| result.fuel);
             ((result, begun.elapsed(), known), fuel)
         };
@@ -97,10 +100,38 @@ pub async fn run(
                 let (result, reads) = (result.map_err(failed)?, known.reads());
                 return Ok(CompleteRun { component, result, took, reads });
             }
-            Some(need) => read(node, &mut known, need).await?,
+            Some(Need::Keys(keys)) => read_keys(node, &mut known, &mut clock, keys).await?,
+            Some(Need::Page { rest, reverse }) => {
+                read_range(node, &mut known, &mut clock, &rest, reverse).await?;
+            }
         }
     }
-    Err(Refusal::TooManyReadsInTurn { limit: READ_AHEAD_RUNS_MAX as u64 }.into())
+}
+
+/// The time of a cross-shard call.
+///
+/// The time rises only for records that it may not cover yet. If it rose with every read, a
+/// function that derives keys or ranges from the time would miss new ones in every run.
+struct CallClock {
+    time: Timestamp,
+    /// For each shard, a revision up to which no record is later than `time`.
+    covered: BTreeMap<ShardId, Revision>,
+}
+
+impl CallClock {
+    /// Accounts for `records`, which were read from `shard` at `revision` and entry time `time`.
+    fn observe<'a>(
+        &mut self,
+        (shard, revision, time): (ShardId, Revision, Timestamp),
+        mut records: impl Iterator<Item = &'a Record>,
+    ) {
+        let covered = self.covered.entry(shard).or_default();
+        if records.any(|record| record.mod_revision > *covered)
+            && !is_planted(Defect::EarlyCallTime)
+        {
+            (*covered, self.time) = (revision, self.time.max(time));
+        }
+    }
 }
 
 /// Returns the component that the call names, its code, and the header of the state that says so.
@@ -120,34 +151,64 @@ async fn resolved(
     Ok(found.map_err(failed)?.ok_or(Refusal::ComponentUnknown)?)
 }
 
-/// Reads the records that a function misses, from the leader of their shard.
-async fn read(node: &NodeContext, known: &mut ReadAhead, need: Need) -> Result<(), CallFailure> {
-    let consistency = Consistency::Linearizable;
-    match need {
-        Need::Key(key) => {
-            let shard = node.router().shard(key.as_bytes());
-            let keys = vec![key.clone()];
-            let get = Request::Get { shard, keys, reads: vec![], consistency };
-            match ask_to_read(node, shard, get).await? {
-                Response::Records { mut records, .. } => {
-                    let record: Option<Record> = records.pop().flatten();
-                    Ok(known.knows_key(key, record)?)
+/// Reads keys with one request to the leader of each shard.
+async fn read_keys(
+    node: &NodeContext,
+    known: &mut ReadAhead,
+    clock: &mut CallClock,
+    keys: Vec<Key>,
+) -> Result<(), CallFailure> {
+    let mut by_shard: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
+    for key in keys {
+        by_shard.entry(node.router().shard(key.as_bytes())).or_default().push(key);
+    }
+    check_shards(by_shard.len())?;
+    let gets = by_shard.iter().map(|(&shard, keys)| {
+        let (keys, consistency) = (keys.clone(), Consistency::Linearizable);
+        ask_to_read(node, shard, Request::Get { shard, keys, reads: vec![], consistency })
+    });
+    let answers = try_join_all(gets).await?;
+    for ((shard, keys), (response, time)) in by_shard.into_iter().zip(answers) {
+        match response {
+            Response::Records { revision, records } if records.len() == keys.len() => {
+                clock.observe((shard, revision, time), records.iter().flatten());
+                for (key, record) in keys.into_iter().zip(records) {
+                    known.knows_key(key, record)?;
                 }
-                other => Err(unexpected(other)),
             }
-        }
-        Need::Page { rest, reverse } => {
-            let shards: Vec<ShardId> = match node.router().range_shard(&rest) {
-                Some(shard) => vec![shard],
-                None => node.router().all().collect(),
-            };
-            if shards.len() > TXN_SHARDS_MAX {
-                return Err(Refusal::TooManyShards { shards: shards.len() as u64 }.into());
-            }
-            let pages = shards.into_iter().map(|shard| read_page(node, shard, &rest, reverse));
-            Ok(known.knows_pages(&rest, reverse, try_join_all(pages).await?)?)
+            other => return Err(unexpected(other)),
         }
     }
+    Ok(())
+}
+
+/// Reads the next page of a range from each shard that may have keys in it.
+async fn read_range(
+    node: &NodeContext,
+    known: &mut ReadAhead,
+    clock: &mut CallClock,
+    range: &KeyRange,
+    reverse: bool,
+) -> Result<(), CallFailure> {
+    let shards: Vec<ShardId> = match node.router().range_shard(range) {
+        Some(shard) => vec![shard],
+        None => node.router().all().collect(),
+    };
+    check_shards(shards.len())?;
+    let scans = shards.iter().map(|shard| read_page(node, *shard, range, reverse));
+    let mut pages = vec![];
+    for (shard, (page, time)) in shards.iter().zip(try_join_all(scans).await?) {
+        clock.observe((*shard, page.revision, time), page.items.iter().map(|item| &item.record));
+        pages.push((*shard, page));
+    }
+    Ok(known.knows_pages(range, reverse, pages)?)
+}
+
+fn check_shards(shards: usize) -> Result<(), Refusal> {
+    if shards > TXN_SHARDS_MAX {
+        return Err(Refusal::TooManyShards { shards: shards as u64 });
+    }
+    Ok(())
 }
 
 async fn read_page(
@@ -155,14 +216,14 @@ async fn read_page(
     shard: ShardId,
     range: &KeyRange,
     reverse: bool,
-) -> Result<(ShardId, Page), CallFailure> {
+) -> Result<(Page, Timestamp), CallFailure> {
     let (range, consistency, limit) = (range.clone(), Consistency::Linearizable, u32::MAX);
     let (keys_only, reads, bytes, view) = (false, vec![], u32::MAX, None);
     let scan =
         ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view };
     match ask_to_read(node, shard, Request::Scan(scan)).await? {
-        Response::Page(page) => Ok((shard, page)),
-        other => Err(unexpected(other)),
+        (Response::Page(page), time) => Ok((page, time)),
+        (other, _) => Err(unexpected(other)),
     }
 }
 
@@ -177,9 +238,9 @@ async fn ask_to_read(
     node: &NodeContext,
     shard: ShardId,
     read: Request,
-) -> Result<Response, CallFailure> {
+) -> Result<(Response, Timestamp), CallFailure> {
     match ask(node, shard, LeaderRequest::Read(read), PREPARE_WAIT).await {
-        Some(LeaderReply::Read(response)) => Ok(response),
+        Some(LeaderReply::Read(response, time)) => Ok((response, time)),
         _ => Err(ErrorReply::Unavailable { reason: format!("{shard} does not answer") }.into()),
     }
 }

@@ -84,7 +84,7 @@ impl AdmissionControl {
         executor: Executor,
         call: &Call,
     ) -> Result<Option<Pass>, ErrorReply> {
-        let (component, function) = (&*call.component.unstamped(), &*call.function);
+        let (component, function) = (&call.component, &*call.function);
         let arrival = Arrival { caller, executor, component, function };
         let (guard, admitted) = {
             let mut inner = self.inner();
@@ -115,7 +115,7 @@ impl AdmissionControl {
 
     /// Notes that a call ran, its time, and its fuel if it ran to an end.
     pub fn note_run(&self, executor: Executor, call: &Call, took: Duration, fuel: Option<Fuel>) {
-        let function = (&*call.component.unstamped(), &*call.function);
+        let function = (&call.component, &*call.function);
         if self.inner().rules.note_run(Instant::now(), executor, function, took, fuel) {
             self.changed.notify_one();
         }

@@ -98,7 +98,7 @@ fn names(request: &Request, prefix: &Pattern) -> bool {
         _ => false,
     };
     // A caller chooses the key freely, and needs no permission for it.
-    let reaches = |call: &Call| match call.component.reach() {
+    let reaches = |call: &Call| match &call.scope.keys {
         None => has(&call.key),
         Some(reach) => reach
             .iter()

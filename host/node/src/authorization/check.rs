@@ -33,8 +33,8 @@ pub fn lasts(node: &NodeContext, client: &KnownClient) -> Result<(), ErrorReply>
 
 /// Returns true for a question about the node itself.
 pub fn is_about_node(request: &Request) -> bool {
-    use Request::{Activity, Budgets, Cluster, Disk, Metrics, Status, Usage};
-    matches!(request, Cluster | Status | Disk | Usage | Budgets | Metrics | Activity)
+    use Request::{Budgets, Cluster, Disk, Metrics, Status, Usage};
+    matches!(request, Cluster | Status | Disk | Usage | Budgets | Metrics)
 }
 
 /// Fails unless this node's copy of the access list may be relied upon; renews the copy if need be.

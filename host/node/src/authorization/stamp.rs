@@ -1,17 +1,18 @@
-//! The facts of the access list that go into each call: the reach of its function, and the principal of its caller.
+//! Sets the scope of each call: its key scope, its principal and the tag rule.
 //!
-//! Promises that a call says what the access list of this node says, whatever its client has sent. A schedule keeps the facts
-//! with which it was made. Leaves out the check, which is a part of the state machine (`aspen_core::apply`).
+//! Guarantees that the scope is what this node's access list and settings say, whatever the client
+//! sent. A schedule keeps the scope with which it was created. Out of scope: enforcement, which is
+//! part of the state machine (`aspen_core::apply`).
 
-use aspen_core::function::Call;
+use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::CallerPrincipal;
 use aspen_core::protocol::{Command, Request};
 
 use crate::context::NodeContext;
-use crate::protocol;
 
-/// Puts the reach of its function, and the principal, into a request with a call.
+/// Sets the scope of the call in a request, if the request has one.
 pub fn stamp(node: &NodeContext, principal: Option<&CallerPrincipal>, request: &mut Request) {
+    let single_tag = node.checks_tags() && !matches!(request, Request::CallAcross { .. });
     let call: &mut Call = match request {
         Request::Write { command: Command::Call(call), .. } | Request::CallAcross { call, .. } => {
             call
@@ -20,8 +21,6 @@ pub fn stamp(node: &NodeContext, principal: Option<&CallerPrincipal>, request: &
         Request::Query(query) | Request::QueryPast { query, .. } => &mut query.call,
         _ => return,
     };
-    let reach = node.access().grants().read(|list| list.reach(call.component.name()?));
-    // Before that version no component can ask for the principal.
-    let principal = principal.filter(|_| protocol::has(node, protocol::PRINCIPALS)).cloned();
-    call.component = call.component.stamped(reach, principal);
+    let keys = node.access().grants().read(|list| list.reach(call.component.name()?));
+    call.scope = CallScope { keys, principal: principal.cloned().map(Box::new), single_tag };
 }

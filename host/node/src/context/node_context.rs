@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::ReplicaStatus;
+use aspen_core::protocol::{PROTOCOL_VERSION, ReplicaStatus};
 use aspen_functions::WasmFunctions;
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
@@ -47,7 +47,7 @@ pub struct NodeContext {
     stopping: AtomicBool,
     /// Calls are refused that use keys of another tag than that of their own key.
     checks_tags: AtomicBool,
-    protocol: AtomicU32,
+    known_protocol: AtomicU32,
     budgets: Budgets,
     audit_queue: Arc<AuditQueue>,
     tasks: NodeTasks,
@@ -66,7 +66,7 @@ impl NodeContext {
             leaving: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             checks_tags: AtomicBool::new(false),
-            protocol: AtomicU32::new(1),
+            known_protocol: AtomicU32::new(PROTOCOL_VERSION),
             budgets: Budgets::default(),
             audit_queue: Arc::default(),
             tasks: NodeTasks::default(),
@@ -163,9 +163,14 @@ impl NodeContext {
         self.slots.values().filter_map(ReplicaSlot::replica)
     }
 
-    /// Returns the version of the protocol that the cluster has at least: see `protocol.rs`.
-    pub fn protocol(&self) -> &AtomicU32 {
-        &self.protocol
+    /// Returns the newest protocol version that this node knows.
+    pub fn known_protocol(&self) -> u32 {
+        self.known_protocol.load(Ordering::Relaxed)
+    }
+
+    /// Replaces that version, for tests of the version gate.
+    pub fn pretend_protocol(&self, version: u32) {
+        self.known_protocol.store(version, Ordering::Relaxed);
     }
 
     /// Returns this node's copy of the budgets of prefixes.

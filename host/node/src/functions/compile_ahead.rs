@@ -28,7 +28,6 @@ use crate::context::NodeContext;
 use crate::functions::check::check;
 use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_AGAIN, PARTS_WAIT};
 use crate::peer::{CompileReply, ComponentSource, PeerReplica};
-use crate::protocol;
 use crate::replica::{Replica, failed};
 
 /// Compiles a component here, then on the other replicas of the shard.
@@ -41,11 +40,6 @@ pub async fn compile_everywhere(
     let component = ComponentHash::of(&bytes);
     let begun = Instant::now();
     check(node, bytes.clone()).await?;
-    if !protocol::has(node, protocol::PRINCIPALS)
-        && aspen_functions::imports_newest_interface(&bytes)
-    {
-        protocol::require(node, protocol::PRINCIPALS).await?;
-    }
     // Another machine may have more to do.
     let wait = COMPILE_AHEAD_WAIT + begun.elapsed();
     let ask = async |(member, (address, _)): (NodeId, (String, bool))| {

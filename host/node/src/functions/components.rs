@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use aspen_core::ids::{ComponentHash, ComponentId, ComponentRef, Name, ShardId};
+use aspen_core::ids::{ComponentHash, ComponentRef, Name, ShardId};
 use aspen_core::limits::UPLOAD_PART_BYTES_MAX;
 use aspen_core::protocol::{
     ComponentInfo, ComponentPart, Consistency, ErrorReply, Request, Response,
@@ -78,9 +78,9 @@ async fn part(
 /// Returns the functions of a component.
 async fn describe(node: &NodeContext, component: ComponentRef) -> Result<Response, ErrorReply> {
     let found = asked(node).await?.reader.read(|view, _| {
-        let hash: Option<ComponentHash> = match component.id() {
-            ComponentId::Hash(hash) => Some(hash),
-            ComponentId::Name(name) => {
+        let hash: Option<ComponentHash> = match &component {
+            ComponentRef::Hash(hash) => Some(*hash),
+            ComponentRef::Name(name) => {
                 view.components().alias(name)?.map(|alias| alias.now().component)
             }
         };

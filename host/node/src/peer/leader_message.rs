@@ -33,8 +33,8 @@ pub enum LeaderReply {
     Outcome(Bytes, Timestamp),
     /// The decision; `None`: the attempt is under way, ask again.
     Settled(Option<Decision>),
-    /// The answer to the read.
-    Read(Response),
+    /// The answer to the read, and the entry time that the shard had reached by then.
+    Read(Response, Timestamp),
     /// The members.
     Members(Vec<NodeId>),
     /// The result of the step, and the address of the node that took it.

@@ -55,7 +55,7 @@ async fn answer(
             LeaderReply::View { answer: views::take_step(node, home, step).await?, by }
         }
         LeaderRequest::Read(request) => match requests::read(node, request).await {
-            Ok(response) => LeaderReply::Read(response),
+            Ok(response) => LeaderReply::Read(response, home.reader.entry_time()),
             Err(_) => LeaderReply::Unavailable,
         },
     })

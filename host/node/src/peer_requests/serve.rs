@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::PROTOCOL_VERSION;
 use aspen_net::PeerId;
 use bytes::Bytes;
 use openraft::raft::AppendEntriesResponse;
@@ -45,7 +44,7 @@ pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes 
         PeerMessage::Confirmed => return reply(confirmed(node)),
         PeerMessage::Profiles => return reply(node.functions().profiles()),
         PeerMessage::Moved { address } => return reply(note_move(node, from, &address)),
-        PeerMessage::Protocol => return reply(PROTOCOL_VERSION),
+        PeerMessage::Protocol => return reply(node.known_protocol()),
         PeerMessage::Clock => return reply(node.clock().machine_ms()),
         PeerMessage::Access { epoch } => {
             return reply(Box::pin(authorization::is_settled(node, epoch)).await);

@@ -1,4 +1,4 @@
-//! Noting how far each replica has applied, ending views that are over, and learning that the cluster has packs.
+//! Samples how far each replica has applied, and closes expired views.
 //!
 //! Promises a clock that waits for no shard, for a view may keep a shard from applying.
 
@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::context::NodeContext;
 use crate::limits::RATE_EVERY;
-use crate::protocol;
 
 /// Looks at every replica each [`RATE_EVERY`], until the node is gone.
 pub async fn note_rates(node: Weak<NodeContext>) {
@@ -19,6 +18,5 @@ pub async fn note_rates(node: Weak<NodeContext>) {
             replica.views.expire();
             replica.rate.note(Instant::now(), replica.reader.applied_entries());
         }
-        protocol::has(&node, protocol::PACKS);
     }
 }

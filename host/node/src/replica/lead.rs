@@ -37,7 +37,7 @@ impl Replica {
             return;
         }
         let last = self.raft.metrics().borrow_watched().last_log_index;
-        let entry = self.encoded_entry(Caller::LOCAL, None, Command::Forget(vec![]));
+        let entry = self.encoded_entry(Caller::LOCAL, None, Command::Noop);
         // Nobody waits for its outcome: apply may have much to do.
         if self.raft.client_write_ff(Proposal(entry), None).await.is_err() {
             return;

@@ -35,7 +35,7 @@ pub fn metrics(node: &NodeContext) -> NodeMetrics {
 }
 
 /// Returns the figures of this node's work in the background, and of its conflicts.
-pub fn activity(node: &NodeContext) -> NodeActivity {
+fn activity(node: &NodeContext) -> NodeActivity {
     let (mut activity, mut peer_lag) = (node.figures().activity(), BTreeMap::new());
     for replica in node.replicas() {
         let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();

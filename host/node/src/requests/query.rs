@@ -11,11 +11,9 @@ use std::sync::Arc;
 use aspen_core::apply::Context;
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, ProfileId, ShardId, Timestamp};
-use aspen_core::key::{Key, KeyRange};
-use aspen_core::placement::tag;
+use aspen_core::key::KeyRange;
 use aspen_core::protocol::{At, Consistency, ErrorReply, Outcome, Query, QueryReply, Response};
 use aspen_core::state::{Header, Resident};
-use aspen_core::transaction::WriteOp;
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
 use aspen_functions::WasmFunctions;
@@ -36,10 +34,7 @@ pub async fn query(node: &NodeContext, from: PeerId, query: Query) -> Result<Res
     if !call.reads.is_empty() {
         return Err(ErrorReply::Invalid { reason: "a query depends on no reads".into() });
     }
-    let key = call.key.clone();
-    let queried = run_query(node, from, shard, call, consistency).await?;
-    must_have_one_tag(node, &key, &queried)?;
-    answer(queried, dry_run)
+    answer(run_query(node, from, shard, call, consistency).await?, dry_run)
 }
 
 /// Answers a query on the state as it was at a moment. The name of the component means what it means now.
@@ -57,39 +52,6 @@ pub async fn query_past(
     let view = past(node, &home, KeyRange::all(), at).await?;
     let run = QueryRun::new(node, from, shard, view.header().clock, call);
     answer(run.on_view(node, &home, view, Locks::default()).await?, dry_run)
-}
-
-/// Refuses a call that uses keys of other tags, if this node checks that. The function runs on the present
-/// state, and nothing of it is kept.
-pub async fn check_tags(
-    node: &NodeContext,
-    from: PeerId,
-    shard: ShardId,
-    call: &Call,
-) -> Result<(), ErrorReply> {
-    if !node.checks_tags() {
-        return Ok(());
-    }
-    let tried = Call { reads: vec![], ..call.clone() };
-    let tried = run_query(node, from, shard, tried, Consistency::Linearizable).await?;
-    must_have_one_tag(node, &call.key, &tried)
-}
-
-fn must_have_one_tag(
-    node: &NodeContext,
-    key: &Key,
-    queried: &QueryReply,
-) -> Result<(), ErrorReply> {
-    let Some(did) = queried.dry_run.as_ref().filter(|_| node.checks_tags()) else { return Ok(()) };
-    let mut used = did.reads.iter().map(|(key, _)| key).chain(did.writes.iter().map(WriteOp::key));
-    let Some(other) = used.find(|used| tag(used.as_bytes()) != tag(key.as_bytes())) else {
-        return Ok(());
-    };
-    let reason = format!(
-        "the function uses key {other}, which has another tag than the call's key {key}: on another cluster \
-         they live on different shards. Give both one {{tag}}, or call with --across"
-    );
-    Err(ErrorReply::Invalid { reason })
 }
 
 /// Runs a call on a state of the wanted age.

@@ -5,7 +5,7 @@
 
 use aspen_core::apply::Context;
 use aspen_core::change::{Cause, ChangeSet};
-use aspen_core::function::Call;
+use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::protocol::{At, ErrorReply, Rehearsal, Response};
@@ -44,8 +44,8 @@ pub async fn rehearse(
     let principal = client.and_then(|client| client.principal.get().cloned());
     let call = |component| {
         let (key, function, args) = (key.clone(), function.clone(), args.clone());
-        let component = ComponentRef::Hash(component).stamped(None, principal.clone());
-        Call { key, component, function, args, reads: vec![] }
+        let scope = CallScope { principal: principal.clone().map(Box::new), ..Default::default() };
+        Call { key, component: ComponentRef::Hash(component), function, args, reads: vec![], scope }
     };
     let (was, now, functions) = (call(old), call(component), node.functions().clone());
     // The client that asks has less of others' time for it, not the one that called then.

@@ -32,7 +32,7 @@ use crate::requests::administration;
 use crate::requests::audit_range;
 use crate::requests::changes::changes;
 use crate::requests::lease::leases;
-use crate::requests::metrics::{activity, end_of, kind_of, metrics, note_conflicts};
+use crate::requests::metrics::{end_of, kind_of, metrics, note_conflicts};
 use crate::requests::present::with_present_addresses;
 use crate::requests::query::{query, query_past};
 use crate::requests::read::read;
@@ -206,7 +206,7 @@ async fn answer(
     // A large future that is rarely needed is boxed: it would be in that of every request.
     match request {
         Request::Cluster | Request::Status | Request::Disk => about_node(node, &request),
-        Request::Usage | Request::Metrics | Request::Activity => about_node(node, &request),
+        Request::Usage | Request::Metrics => about_node(node, &request),
         Request::Write { shard, request, command } => {
             write(node, from, shard, request, command, waits).await
         }
@@ -258,6 +258,7 @@ async fn answer(
         | Request::ChangeAccess(_)
         | Request::AddSignature { .. }
         | Request::Audit { .. } => Box::pin(about_access(node, from, grant, request)).await,
+        Request::Time { shard } => Ok(Response::Time(led_and_ready(node, shard).await?.now())),
         Request::Quotas { shard } => quotas(node, shard).await,
         Request::Verify { shard } => Box::pin(verify::begin(node, from, shard)).await,
         Request::Verified { shard, index } => verify::found(node, shard, index),
@@ -308,7 +309,6 @@ fn about_node(node: &NodeContext, request: &Request) -> Result<Response, ErrorRe
         Request::Status => Ok(Response::Status(status(node))),
         Request::Disk => Ok(Response::Disk(disk_use(node))),
         Request::Usage => Ok(Response::Usage(node.access().grants().usage())),
-        Request::Activity => Ok(Response::Activity(Box::new(activity(node)))),
         Request::Metrics => Ok(Response::Metrics(Box::new(metrics(node)))),
         _ => cluster(node).map(Response::Cluster),
     }
@@ -330,7 +330,7 @@ fn shard_of(request: &Request) -> Option<ShardId> {
         Request::Statistics { shard } | Request::ChangeLog { shard } => Some(*shard),
         Request::Schedules { shard } | Request::SwitchProfile { shard, .. } => Some(*shard),
         Request::Verify { shard } | Request::Verified { shard, .. } => Some(*shard),
-        Request::Quotas { shard } => Some(*shard),
+        Request::Quotas { shard } | Request::Time { shard } => Some(*shard),
         Request::CloseView { .. } | Request::AddSignature { .. } | Request::Audit { .. } => None,
         Request::Cluster | Request::Status | Request::Disk | Request::Place(_) => None,
         Request::Join { .. } | Request::SetBudget { .. } | Request::Budgets => None,
@@ -339,7 +339,6 @@ fn shard_of(request: &Request) -> Option<ShardId> {
         | Request::Access
         | Request::ChangeAccess(_)
         | Request::Usage
-        | Request::Activity
         | Request::Metrics => None,
     }
 }

@@ -11,7 +11,6 @@ use aspen_core::ids::{Caller, RequestId, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use aspen_core::protocol::{Command, ErrorReply, Outcome, Response, Upload};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::NewSchedule;
 use aspen_net::PeerId;
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -23,9 +22,7 @@ use crate::context::{NodeContext, led};
 use crate::functions::{check_staged, compile_everywhere};
 use crate::limits::LOCKED_WAIT;
 use crate::peer::ComponentSource;
-use crate::protocol::has_packs;
 use crate::replica::{Replica, ReplicaError};
-use crate::requests::query::check_tags;
 use crate::requests::slow::{Waits, note};
 
 /// Proposes the command of a client and returns the outcome.
@@ -60,9 +57,6 @@ pub async fn write(
         // Once more: the publisher may have been removed while the component was compiled.
         Box::pin(check_signature(node, &command)).await?;
     }
-    if let Command::Call(call) | Command::Schedule(NewSchedule { call, .. }) = &command {
-        Box::pin(check_tags(node, from, shard, call)).await?;
-    }
     let written = replica.entry(caller, request, command);
     let entry = encode(&written);
     if entry.len() > ENTRY_BYTES_MAX {
@@ -70,7 +64,7 @@ pub async fn write(
         return Err(ErrorReply::Invalid { reason });
     }
     note(&mut waits.checks, &mut since);
-    let (until, has_packs) = (since + LOCKED_WAIT, has_packs(node));
+    let until = since + LOCKED_WAIT;
     tracing::trace!(target: "aspen::timeline", "proposes");
     loop {
         let pass = match &written.command {
@@ -81,8 +75,8 @@ pub async fn write(
         };
         note(&mut waits.turn, &mut since);
         let outcome = match pass? {
-            None => propose(&replica, entry.clone(), has_packs).await,
-            Some(pass) => propose_inside(&replica, entry.clone(), has_packs, pass).await,
+            None => replica.propose_packed(entry.clone()).await,
+            Some(pass) => propose_inside(&replica, entry.clone(), pass).await,
         };
         note(&mut waits.log, &mut since);
         tracing::trace!(target: "aspen::timeline", "has the outcome");
@@ -120,23 +114,15 @@ async fn check_upload(
     }
 }
 
-async fn propose(replica: &Replica, entry: Bytes, has_packs: bool) -> Result<Bytes, ReplicaError> {
-    match has_packs {
-        true => replica.propose_packed(entry).await,
-        false => replica.propose(entry).await,
-    }
-}
-
 /// Proposes a heavy call. The call is over when its outcome is known, even if its client has gone.
 async fn propose_inside(
     replica: &Arc<Replica>,
     entry: Bytes,
-    has_packs: bool,
     pass: Pass,
 ) -> Result<Bytes, ReplicaError> {
     let replica = replica.clone();
     let proposed = tokio::spawn(async move {
-        let outcome = propose(&replica, entry, has_packs).await;
+        let outcome = replica.propose_packed(entry).await;
         drop(pass);
         outcome
     });

@@ -94,9 +94,7 @@ async fn passed(
         sleep(std::time::Duration::from_millis(time.since(home.now()) + 1)).await;
     }
     if home.reader.entry_time() <= time && !is_planted(Defect::UnconfirmedMark) {
-        // It does nothing besides its stamp.
-        let stamp = Command::Forget(vec![]);
-        home.propose(home.encoded_entry(Caller::LOCAL, None, stamp)).await?;
+        home.propose(home.encoded_entry(Caller::LOCAL, None, Command::Noop)).await?;
     }
     if is_planted(Defect::MarkBeforeFinish) {
         return Ok(());

@@ -10,9 +10,8 @@
 //! pieces    (s, 8, 0) -> 65,516 bytes: 16 pages without a gap            begin of the entry
 //! ```
 //!
-//! Promises that an entry is read as it was written, or refused with a remedy; that an entry takes at most
-//! an eighth more than its bytes, and a page; and that logs of earlier programs, whose entries have one row
-//! each, are read as before. A program that knows no pieces refuses the row by its form, the 2.
+//! Promises that an entry is read as it was written, or refused with a remedy, and that an entry
+//! takes at most an eighth more than its bytes, and a page.
 //! Leaves out the bytes of an entry (`entry_codec.rs`) and its checksum (`frame.rs`).
 
 use std::io;

@@ -2,7 +2,6 @@
 //!
 //! Promises that nothing that is applied depends on this record, nor on the time that a call took.
 
-use std::borrow::Cow;
 use std::mem;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -68,10 +67,7 @@ impl CallRecorder {
             tracing::info!(target: "aspen::function", %shard, "{line}");
         }
         let CallOrigin { index, time, caller, request } = at;
-        let (mut named, function) = of;
-        if let Cow::Owned(unstamped) = named.unstamped() {
-            named = unstamped;
-        }
+        let (named, function) = of;
         let note = CallNote {
             shard,
             index,

@@ -24,7 +24,7 @@ pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
 
 /// Looks for damaged pages and rows: reads the whole file.
 pub fn check(db: &Connection) -> Result<(), StateFileError> {
-    let has_change_log = schema::has_change_log(db)?;
+    schema::check_format(db)?;
     // Also compares indexes with their tables, which a quick check does not.
     let report: String = db.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
     if report != "ok" {
@@ -32,7 +32,7 @@ pub fn check(db: &Connection) -> Result<(), StateFileError> {
     }
     let view = SqliteView(db);
     let rows = view.scan(&KeyRange::all(), false, &mut |_, _| true);
-    let changes = || if has_change_log { change_rows::check(db) } else { Ok(()) };
+    let changes = || change_rows::check(db);
     let others = || view.aliases().and_then(|_| check_components(db)).and_then(|()| changes());
     rows.and_then(|()| others()).map_err(|fault| StateFileError::of_row(&fault))
 }

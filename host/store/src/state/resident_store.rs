@@ -23,7 +23,6 @@ use super::change_rows;
 use super::checksum::{compare, damaged, number, sum};
 use super::error::StateFileError;
 use super::meta::{self, CHANGE_LOG, HORIZON};
-use super::schema;
 use super::session_store::SessionStore;
 use super::view::SqliteView;
 
@@ -50,9 +49,7 @@ impl ResidentStore {
         let change_log: ChangeLog = meta::get(db, CHANGE_LOG)?;
         let change_horizon = change_log.horizon();
         let mut quotas = Quotas::default();
-        if schema::has_quotas(db)? {
-            load_of(db, "quota", "prefix", |_: Bytes, quota| quotas.restore(quota))?;
-        }
+        load_of(db, "quota", "prefix", |_: Bytes, quota| quotas.restore(quota))?;
         let resident = Resident {
             sessions,
             leases,
@@ -99,9 +96,6 @@ impl ResidentStore {
         }
         for UploadChange { upload, staged } in &changes.uploads {
             store_row(db, "upload", "id", &encode(upload), staged.as_ref().map(encode))?;
-        }
-        if !changes.quotas.is_empty() && !schema::has_quotas(db)? {
-            schema::add_quotas(db)?;
         }
         for (prefix, quota) in &changes.quotas {
             store_row(db, "quota", "prefix", &encode(prefix), quota.as_ref().map(encode))?;

@@ -22,13 +22,7 @@ use crate::types::StoredMembership;
 const APPLICATION_ID: i32 = 0x4153_504e;
 
 /// The form of the tables.
-const FORM: i32 = 3;
-
-/// The form of a state until its first quota: so long a program without quotas can go on with the file.
-const FORM_WITHOUT_QUOTAS: i32 = 2;
-
-/// The form without a change log.
-const FORM_WITHOUT_CHANGES: i32 = 1;
+const FORM: i32 = 1;
 
 /// The view `record` is for reading: `kv`, with the values that are in `large` in their place.
 const TABLES: &str = "
@@ -57,13 +51,9 @@ const TABLES: &str = "
     CREATE TABLE outcome (id INTEGER PRIMARY KEY, outcomes BLOB NOT NULL,
         sum INTEGER NOT NULL) STRICT;
     CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL,
-        sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;";
-
-const TABLE_OF_CHANGES: &str = "
+        sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE changes (last INTEGER PRIMARY KEY, time INTEGER NOT NULL, sum INTEGER NOT NULL,
-        sets BLOB NOT NULL) STRICT;";
-
-const TABLE_OF_QUOTAS: &str = "
+        sets BLOB NOT NULL) STRICT;
     CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;";
 
 /// Makes a new, empty state in file `path`, which does not exist.
@@ -71,9 +61,8 @@ pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
     db.execute_batch("BEGIN")?;
     db.execute_batch(TABLES)?;
-    db.execute_batch(TABLE_OF_CHANGES)?;
     db.pragma_update(None, "application_id", APPLICATION_ID)?;
-    db.pragma_update(None, "user_version", stored_form(FORM_WITHOUT_QUOTAS))?;
+    db.pragma_update(None, "user_version", stored_form(FORM))?;
     put(&db, OWNER, owner)?;
     put(&db, PROGRESS, &Progress::default())?;
     put(&db, MEMBERSHIP, &StoredMembership::default())?;
@@ -92,9 +81,7 @@ fn stored_form(form: i32) -> i32 {
 /// Opens a state for writing.
 pub fn open(path: &Path) -> Result<Connection, StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-    if !has_change_log(&db)? {
-        add_change_log(&db)?;
-    }
+    check_format(&db)?;
     db.pragma_update(None, "journal_mode", "wal")?;
     db.pragma_update(None, "synchronous", "normal")?;
     db.pragma_update(None, "wal_autocheckpoint", 0)?;
@@ -113,42 +100,15 @@ pub fn copy_wal_unsynced(path: &Path) -> Result<(), StateFileError> {
     close(db)
 }
 
-/// Returns false for a state of the form without a change log. Fails for a form that this program cannot read.
-pub fn has_change_log(db: &Connection) -> Result<bool, StateFileError> {
-    Ok(form(db)? > FORM_WITHOUT_CHANGES)
-}
-
-/// Returns true if the state has the table of quotas.
-pub fn has_quotas(db: &Connection) -> Result<bool, StateFileError> {
-    Ok(form(db)? > FORM_WITHOUT_QUOTAS)
-}
-
-/// Adds the table of quotas, inside the caller's transaction.
-pub fn add_quotas(db: &Connection) -> Result<(), StateFileError> {
-    db.execute_batch(TABLE_OF_QUOTAS)?;
-    Ok(db.pragma_update(None, "user_version", stored_form(FORM))?)
-}
-
-fn form(db: &Connection) -> Result<i32, StateFileError> {
+/// Fails unless the state has the format that this binary reads.
+pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
     let stored: i32 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
     let form = stored & 0xffff;
     // A file that shrank and grew again, or was emptied, is an empty database to SQLite.
     if form == 0 || stored != stored_form(form) {
         return Err(StateFileError::Content { what: "its form" });
     }
-    match form {
-        FORM_WITHOUT_CHANGES..=FORM => Ok(form),
-        _ => Err(StateFileError::Form { form, expected: FORM }),
-    }
-}
-
-/// Gives a state of an earlier version a change log that is off, as it is on every replica until an entry turns it on.
-fn add_change_log(db: &Connection) -> Result<(), StateFileError> {
-    db.execute_batch("BEGIN")?;
-    db.execute_batch(TABLE_OF_CHANGES)?;
-    put(db, CHANGE_LOG, &ChangeLog::off())?;
-    db.pragma_update(None, "user_version", stored_form(FORM_WITHOUT_QUOTAS))?;
-    Ok(db.execute_batch("COMMIT")?)
+    if form == FORM { Ok(()) } else { Err(StateFileError::Form { form, expected: FORM }) }
 }
 
 /// Opens a state for apply to read, with a page cache that holds the upper pages of a tree over some

@@ -14,7 +14,7 @@ use super::{
     ME, SHARD, append, apply, close_state, crashed_copy, entry, log_id, open_log, open_state,
     proposal, put, read, run, value, without_changes,
 };
-use crate::log::{CopyBounds, ENTRIES, LogFile, PIECES, frame};
+use crate::log::{CopyBounds, LogFile};
 use crate::types::RaftEntry;
 use crate::{Log, ShardLog};
 
@@ -47,37 +47,6 @@ fn storage_log_takes_the_room_of_its_entries() {
         let (taken, sent) = (stats.allocated_pages() as usize * stats.page_size(), bytes * count);
         assert!(taken < sent + sent / 4, "{count} entries of {bytes} bytes take {taken}");
     }
-}
-
-/// An earlier program wrote each entry to one row, however long.
-#[test]
-fn storage_log_with_one_row_for_each_entry_is_read() {
-    let dir = tempfile::tempdir().unwrap();
-    let want = entries(&SIZES);
-    run(async { open_log(dir.path()).unwrap().close().await.unwrap() });
-    let db = redb::Database::open(dir.path().join("log.redb")).unwrap();
-    let transaction = db.begin_write().unwrap();
-    transaction.delete_table(PIECES).unwrap();
-    {
-        let (mut rows, mut row) = (transaction.open_table(ENTRIES).unwrap(), vec![]);
-        for entry in &want {
-            frame::write(entry, &mut row);
-            rows.insert((SHARD.get(), entry.log_id.index), row.as_slice()).unwrap();
-        }
-    }
-    transaction.commit().unwrap();
-    drop(db);
-    run(async {
-        let log = open_log(dir.path()).unwrap();
-        let mut shard = log.shard(SHARD);
-        assert_eq!(all(&mut shard).await, want);
-        let more = entry(1, SIZES.len() as u64 + 1, 1 << 20);
-        append(&mut shard, vec![more.clone()]).await.await.unwrap().unwrap();
-        shard.purge(log_id(1, 3)).await.unwrap();
-        log.close().await.unwrap();
-        let log = open_log(dir.path()).unwrap();
-        assert_eq!(all(&mut log.shard(SHARD)).await, [&want[3..], &[more]].concat());
-    });
 }
 
 /// The log goes on while it is copied: entries come, are replaced and are deleted.

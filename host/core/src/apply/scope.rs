@@ -1,0 +1,93 @@
+//! Enforces the scope of a call: its key scope and the tag rule.
+//!
+//! The scope is part of the log entry, so all replicas agree. A function that reads outside its
+//! scope finds nothing there, and the call ends as a fault. Guarantees that such a key is neither
+//! written nor revealed.
+
+use std::cell::RefCell;
+
+use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
+use crate::key::{Key, KeyRange, Pattern};
+use crate::placement::{range_tag, tag};
+use crate::view::{Components, HostError, Record, View};
+
+/// Runs the function of `call` within the call's scope.
+///
+/// # Errors
+/// If this machine fails. A violation of the scope is a fault in the result.
+pub fn call_in_scope(
+    functions: &dyn Functions,
+    view: &dyn View,
+    input: &CallInput<'_>,
+    call: &Call,
+) -> Result<CallResult, HostError> {
+    let keys = call.scope.keys.as_deref();
+    let tag = call.scope.single_tag.then(|| tag(call.key.as_bytes()));
+    if keys.is_none() && tag.is_none() {
+        return functions.call(view, input);
+    }
+    let scoped = ScopedView { view, keys, tag, violation: RefCell::default() };
+    let mut called = functions.call(&scoped, input)?;
+    let written = called.writes.iter().find_map(|write| scoped.key_fault(write.key()));
+    if let Some(fault) = scoped.violation.into_inner().or(written) {
+        called.end = CallEnd::Faulted(fault);
+        (called.writes, called.cause) = (vec![], None);
+    }
+    Ok(called)
+}
+
+/// A view of the keys in a scope, which records the first read outside it.
+struct ScopedView<'a> {
+    view: &'a dyn View,
+    keys: Option<&'a [Pattern]>,
+    tag: Option<&'a [u8]>,
+    violation: RefCell<Option<GuestFault>>,
+}
+
+impl ScopedView<'_> {
+    /// Returns the fault for touching `keys`, which all have `tag` if there is one.
+    fn fault(&self, keys: Pattern, tag: Option<&[u8]>) -> Option<GuestFault> {
+        if self.keys.is_some_and(|scope| !scope.iter().any(|allowed| allowed.includes(&keys))) {
+            return Some(GuestFault::OutOfReach { keys });
+        }
+        (self.tag.is_some() && self.tag != tag).then_some(GuestFault::OtherTag { keys })
+    }
+
+    fn key_fault(&self, key: &Key) -> Option<GuestFault> {
+        self.fault(Pattern::of_key(key), Some(tag(key.as_bytes())))
+    }
+
+    /// Records the fault of a read, if it has one. Returns true if the read may proceed.
+    fn admit(&self, fault: Option<GuestFault>) -> bool {
+        let Some(fault) = fault else { return true };
+        self.violation.borrow_mut().get_or_insert(fault);
+        false
+    }
+}
+
+impl View for ScopedView<'_> {
+    fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        if self.admit(self.key_fault(key)) { self.view.get(key) } else { Ok(None) }
+    }
+
+    fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
+        let allowed = keys.iter().filter(|key| self.key_fault(key).is_none());
+        self.view.prefetch(&allowed.cloned().collect::<Vec<_>>())
+    }
+
+    fn scan(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        if range.is_empty() || !self.admit(self.fault(Pattern::around(range), range_tag(range))) {
+            return Ok(());
+        }
+        self.view.scan(range, reverse, visit)
+    }
+
+    fn components(&self) -> &dyn Components {
+        self.view.components()
+    }
+}

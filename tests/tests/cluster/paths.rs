@@ -1,0 +1,200 @@
+//! Every host import on every execution path: the same result, or a fault that says why not.
+
+use std::time::{Duration, Instant};
+
+use aspen_client::{At, CallError, Client, Consistency, FirstRun, ScheduledCall, Val};
+use aspen_core::function::CallEndKind;
+use aspen_core::placement::ShardRouter;
+use aspen_node::Timing;
+use aspen_tests::cluster::{Cluster, pause};
+use aspen_tests::guests::component;
+
+const SHARDS: u16 = 4;
+
+/// The key of every call.
+const HOME: &str = "{home}/";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Path {
+    Apply,
+    CrossShard,
+    Query,
+    DryRun,
+    Schedule,
+    HistoricalQuery,
+}
+
+const PATHS: [Path; 6] = [
+    Path::Apply,
+    Path::CrossShard,
+    Path::Query,
+    Path::DryRun,
+    Path::Schedule,
+    Path::HistoricalQuery,
+];
+
+/// The imports of `store`, each with the text that the probe returns for the keys `a` and `b`.
+const STORE: [(&str, &str); 6] = [
+    ("get", r#"Some("1")"#),
+    ("get-many", r#"[Some("2"), None, Some("1")]"#),
+    ("exists", "[true, false]"),
+    ("scan", "a b"),
+    ("put", r#"Some("3")"#),
+    ("delete", "false"),
+];
+
+/// Returns a prefix with another tag than [`HOME`], on the same shard or on another one.
+fn other_tag(same_shard: bool) -> String {
+    let router = ShardRouter::new(SHARDS).unwrap();
+    let shard = |prefix: &str| router.shard(prefix.as_bytes());
+    let mut prefixes = (0..).map(|number| format!("{{t{number}}}/"));
+    prefixes.find(|prefix| (shard(prefix) == shard(HOME)) == same_shard).unwrap()
+}
+
+/// One node with the probe, and the keys `a` and `b` under each prefix.
+async fn start(prefixes: &[&str]) -> (Cluster, Client) {
+    let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
+    let client = cluster.client().await;
+    client.upload("probe", component("probe")).await.unwrap();
+    for prefix in prefixes {
+        client.put(format!("{prefix}a"), "1").await.unwrap();
+        client.put(format!("{prefix}b"), "2").await.unwrap();
+    }
+    (cluster, client)
+}
+
+/// Runs a case of the probe. Returns its text, or the text of its fault.
+async fn run(client: &Client, path: Path, case: &str, prefix: &str) -> Result<String, String> {
+    let args = [Val::from(case), Val::from(prefix)];
+    let value = match path {
+        Path::Apply => client.call("probe", "run", HOME, &args).await.map(|it| it.value),
+        Path::CrossShard => {
+            client.call_across("probe", "run", HOME, &args).await.map(|it| it.value)
+        }
+        Path::Query => {
+            let fresh = Consistency::Linearizable;
+            client.query("probe", "run", HOME, &args, fresh).await.map(|it| it.value)
+        }
+        Path::DryRun => {
+            client.dry_run("probe", "run", HOME, &args).await.unwrap().reply.map(|it| it.value)
+        }
+        Path::HistoricalQuery => {
+            let at = At::Time(client.mark(..).await.unwrap().time);
+            client.query_at("probe", "run", HOME, &args, at).await.map(|it| it.value)
+        }
+        Path::Schedule => return run_scheduled(client, &args).await,
+    };
+    match value {
+        Ok(Some(Val::String(text))) => Ok(text),
+        Err(CallError::Faulted { fault, .. }) => Err(fault.to_string()),
+        other => panic!("{case} on {path:?}: {other:?}"),
+    }
+}
+
+async fn run_scheduled(client: &Client, args: &[Val]) -> Result<String, String> {
+    let call = ScheduledCall::new("probe", "run", HOME, args).unwrap();
+    let (begun, every) = (Instant::now(), Some(Duration::from_secs(3600)));
+    client.schedule("probe", call, FirstRun::At(Default::default()), every).await.unwrap();
+    let ended = loop {
+        if let Some(last) = client.schedules().await.unwrap().remove(0).1.last {
+            break last.ended.unwrap();
+        }
+        assert!(begun.elapsed().as_secs() < 60, "the schedule does not run");
+        pause().await;
+    };
+    client.unschedule("probe", HOME).await.unwrap();
+    if let CallEndKind::Faulted(fault) = ended {
+        return Err(fault.to_string());
+    }
+    let mut notes = client.logs(None, &mut Default::default()).await.unwrap();
+    Ok(notes.pop().unwrap().lines.remove(0))
+}
+
+/// Checks that a case returns `text` across shards, and faults with `words` on all other paths.
+async fn only_cross_shard(client: &Client, (case, text): (&str, &str), prefix: &str, words: &str) {
+    for path in PATHS {
+        let seen = run(client, path, case, prefix).await;
+        let is_right = match &seen {
+            Ok(seen) => path == Path::CrossShard && seen == text,
+            Err(fault) => path != Path::CrossShard && fault.contains(words),
+        };
+        assert!(is_right, "{case} of {prefix} on {path:?}: {seen:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_every_import_means_the_same_on_every_path() {
+    let (cluster, client) = start(&[HOME]).await;
+    let ticket: aspen_net::Ticket = cluster.ticket().parse().unwrap();
+    let caller = format!("{:02x?}", ticket.secret().unwrap().public().as_bytes());
+    let context = [
+        ("revision", "true"),
+        ("time-ms", "true"),
+        ("seed", "true"),
+        ("caller", caller.as_str()),
+        ("principal", "None"),
+        ("roles", "[]"),
+        ("log", "logged"),
+    ];
+    let table: Vec<_> = STORE.into_iter().chain(context).collect();
+    for line in include_str!("../../../wit/aspen.wit").lines() {
+        let Some((import, _)) = line.trim().split_once(": func(") else { continue };
+        assert!(table.iter().any(|(case, _)| *case == import), "{import} has no case");
+    }
+    for (case, text) in table.into_iter().chain([("random", "true")]) {
+        for path in PATHS {
+            let seen = run(&client, path, case, HOME).await;
+            if (case, path) == ("revision", Path::CrossShard) {
+                assert!(seen.unwrap_err().contains("revision in a cross-shard call"));
+            } else {
+                assert_eq!(seen.as_deref(), Ok(text), "{case} on {path:?}");
+            }
+        }
+    }
+    client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_keys_of_other_shards_fault_unless_the_call_is_cross_shard() {
+    let far = other_tag(false);
+    let (cluster, client) = start(&[&far, "untagged/"]).await;
+    for case in STORE {
+        only_cross_shard(&client, case, &far, "of shard").await;
+    }
+    only_cross_shard(&client, ("scan", "a b"), "untagged/", "keys on other shards").await;
+    // The fault names the range, and must be readable although the bound is longer than any key.
+    only_cross_shard(&client, ("scan", ""), &"x".repeat(2000), "keys on other shards").await;
+    client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_tag_rule_holds_on_every_path_whatever_the_data() {
+    let near = other_tag(true);
+    let (cluster, client) = start(&[HOME, &near]).await;
+    assert_eq!(run(&client, Path::Apply, "scan", &near).await.as_deref(), Ok("a b"));
+    cluster.servers[0].as_ref().unwrap().node().check_tags();
+    for case in STORE {
+        only_cross_shard(&client, case, &near, "has another tag").await;
+        assert_eq!(run(&client, Path::Schedule, case.0, HOME).await.as_deref(), Ok(case.1));
+    }
+    only_cross_shard(&client, ("scan", ""), &format!("{near}empty/"), "has another tag").await;
+    client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_cross_shard_call_reads_as_many_keys_as_a_transaction() {
+    let (cluster, client) = start(&[]).await;
+    for number in [0, 255, 299, 1023] {
+        client.put(format!("flight/{number}"), "x").await.unwrap();
+    }
+    let count = async |count: u32, together: bool| {
+        client.call_across("probe", "count", HOME, &[count.into(), together.into()]).await
+    };
+    assert_eq!(count(1024, true).await.unwrap().value, Some(Val::U32(4)));
+    assert_eq!(count(300, false).await.unwrap().value, Some(Val::U32(3)));
+    client.close().await;
+    cluster.stop().await;
+}
