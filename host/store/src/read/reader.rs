@@ -216,8 +216,10 @@ impl StateReader {
     ///
     /// [`Command::Verify`]: aspen_core::protocol::Command::Verify
     pub fn verification(&self, index: LogIndex) -> Verification {
-        let found = self.shared.verifications.find(index);
+        // Apply registers a request before it publishes the entry as applied. Read in the other
+        // order, an entry that is applied between the two reads would count as unknown.
         let Status { applied, failed, .. } = self.status();
+        let found = self.shared.verifications.find(index);
         let applied = LogIndex::new(applied.map_or(0, |log_id| log_id.index));
         match (found, failed) {
             (Some(done @ Verification::Done(_)), _) => done,
