@@ -31,7 +31,7 @@ def main() -> None:
     install_compiler()
     install_packages()
     wit = "\n".join(file.read_text(encoding="utf-8") for file in (ROOT / "wit").glob("*.wit"))
-    world = re.findall(r"^\s*world\s+%?([\w-]+)", wit, re.MULTILINE)[0]
+    world = re.findall(r"\bworld\s+%?([\w-]+)\s*\{", re.sub(r"//.*|/\*[\s\S]*?\*/", "", wit))[0]
     component = BUILD / f"{world}.component.wasm"
     compiler = [VENV / "bin/componentize-py", "--quiet", "--wit-path", "wit", "--world", world]
     print(f"building {world} with the Python interpreter", file=sys.stderr)

@@ -36,19 +36,27 @@ export function wrap(work: (...args: unknown[]) => unknown, signature: Signature
       try {
         const val = await work(...lifted);
         const tag = mayReturnResult && (val as Tagged | undefined)?.tag;
-        const ok = { tag: 'ok', val: cases[0] === null ? undefined : val };
-        outcome = tag === 'ok' || tag === 'err' ? (val as Tagged) : ok;
+        outcome = tag === 'ok' || tag === 'err' ? (val as Tagged) : { tag: 'ok', val };
       } catch (thrown) {
-        if (thrown instanceof Error) throw thrown;
+        // The engine throws this string when it cannot allocate.
+        if (isError(thrown) || thrown === 'out of memory') throw thrown;
         outcome = { tag: 'err', val: cases[1] === null ? undefined : thrown };
       }
       return named('result', lower, outcome);
     } catch (error) {
       report(error);
+      // The bindings turn any exception into an `err` without a payload. They trap on a promise
+      // that never settles.
+      if (cases?.[1] === null) return new Promise(() => {});
       // Not `error` itself: the bindings would turn an Error with a field `payload` into an `err`.
       throw new Error('the call failed');
     }
   };
+}
+
+/** Unlike `instanceof`, also true for an Error of the bindings, which run in another realm. */
+function isError(value: unknown): value is Error {
+  return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]';
 }
 
 /** Returns true if a value of the type can have a field `tag` that is `ok` or `err`. */
@@ -62,7 +70,7 @@ function hasTag(type: Type | null): boolean {
 /** Logs the stack and the causes of an exception, then the line that the caller gets. */
 function report(error: unknown): void {
   const oneLine = (value: unknown) => inspect(value).replace(/\s+/g, ' ');
-  if (!(error instanceof Error)) return log(`failed: uncaught ${oneLine(error)}`);
+  if (!isError(error)) return log(`failed: uncaught ${oneLine(error)}`);
   const frames = framesOf(error);
   for (const { name, place } of frames.slice(0, FRAMES_MAX))
     log(`at ${name || '<anonymous>'} (${place})`);

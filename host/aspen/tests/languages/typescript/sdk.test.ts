@@ -168,6 +168,9 @@ test('a result that does not fit its type faults and writes nothing', async () =
     ['asList', 'Int32Array.of(1, -1)', /result\[1\] is -1/],
     ['asRow', '({ unitPrice: 1, delta: 2n ** 63n })', /result\.ok\.delta is 9223372036854775808n/],
     ['asRow', `throw 'green'`, /result\.err is a string; expected one of light-red, blue/],
+    ['asOutcome', 'null.x', /TypeError/],
+    ['asOutcome', 'false', /result\.ok is false/],
+    ['evaluate', `throw 'out of memory'`, /out of memory/],
     ['evaluate', `'\\ud800'`, /unpaired surrogate/],
   ] as const;
   for (const [name, code, message] of rows) {
