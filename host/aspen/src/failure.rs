@@ -3,7 +3,6 @@
 //! Promises an exit code for every error of the client. Leaves out printing (`main.rs`).
 
 use aspen_client::{CallError, ConnectError, RequestError, WriteError};
-use aspen_core::function::GuestFault;
 use aspen_core::protocol::ErrorReply;
 use aspen_core::refusal::Refusal;
 
@@ -147,10 +146,6 @@ impl From<CallError> for Failure {
             }
             CallError::CallRefusal { refusal } => refused(&refusal, message),
             CallError::Aborted { .. } => Failure::Returned { message },
-            CallError::Faulted { fault: GuestFault::WrongShard { .. }, .. } => {
-                let message = format!("{message}; with --across it may touch keys of any shard");
-                Failure::Faulted { message }
-            }
             CallError::Faulted { .. } => Failure::Faulted { message },
         }
     }

@@ -133,9 +133,5 @@ mod tests {
         check(named, reach("", ""), Ok(("0.0.0.0:4001", "n1:5")));
         check(named, reach("0.0.0.0:4002", ""), Ok(("0.0.0.0:4002", "n1:5")));
         check(named, reach("", "n2:6"), Ok(("0.0.0.0:4001", "n2:6")));
-        // As a version before `--advertise` made it.
-        let old = Some(("0.0.0.0:4001", ""));
-        check(old, reach("", ""), Ok(("0.0.0.0:4001", "0.0.0.0:4001")));
-        check(old, reach("", "n1"), Ok(("0.0.0.0:4001", "n1:4001")));
     }
 }

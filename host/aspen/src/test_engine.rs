@@ -5,7 +5,8 @@
 //! they would share a shard. The protocol is in `docs/design/aspen-test.md`. Out of scope:
 //! replication, leases, quotas and key scopes.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, PoisonError};
@@ -17,7 +18,9 @@ use aspen_core::ids::{
     Caller, CallerPrincipal, LeaseId, Name, ProfileId, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value, escape};
+use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
 use aspen_core::placement::{ShardRouter, range_tag, tag};
+use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::WriteOp;
 use aspen_core::val::{decode_vals, encode_vals};
@@ -147,12 +150,16 @@ impl TestEngine {
             principal: principal.as_ref(),
             profile: ProfileId::new(PROFILE_VERSION),
         };
-        let view = TagCheck { model: &model, keys: RefCell::default(), wide: OnceCell::new() };
+        let view = RuleCheck::new(&model);
         let mut called = self.functions.call(&view, &input)?;
         called.writes.iter().for_each(|write| view.note(write.key().as_bytes()));
         let log = called.take_lines();
-        let tag_fault = view.fault().filter(|_| !request.cross_shard);
-        let (result, fault) = match (tag_fault, &called.end) {
+        let broken_rule = if request.cross_shard {
+            view.limit_fault(called.writes.len())
+        } else {
+            view.tag_fault()
+        };
+        let (result, fault) = match (broken_rule, &called.end) {
             (_, CallEnd::Refused(refusal)) => return Err(refusal.to_string().into()),
             (Some(fault), _) => (Json::Null, Some(fault)),
             (None, CallEnd::Faulted(fault)) => (Json::Null, Some(fault.explained(&log))),
@@ -177,15 +184,44 @@ impl TestEngine {
     }
 }
 
-/// A view that notes the first key of each of the first two tags that a call uses.
-struct TagCheck<'a> {
+/// A view that records what a call reads, for the tag rule and the limits of a cross-shard call.
+struct RuleCheck<'a> {
     model: &'a Model,
+    /// The bytes of each key that was read, with its value.
+    read: RefCell<BTreeMap<Vec<u8>, usize>>,
+    /// The size of the read set: one for each scan, and for each other key that was read.
+    reads: Cell<usize>,
+    /// The first key of each of the first two tags.
     keys: RefCell<Vec<Vec<u8>>>,
     /// The first range that was not within one tag.
     wide: OnceCell<KeyRange>,
 }
 
-impl TagCheck<'_> {
+impl<'a> RuleCheck<'a> {
+    fn new(model: &'a Model) -> Self {
+        let (read, reads, keys, wide) = Default::default();
+        Self { model, read, reads, keys, wide }
+    }
+
+    /// Records the bytes of a key that was read. Returns true if the key is new.
+    fn count(&self, key: &[u8], record: Option<&Record>) -> bool {
+        let bytes = key.len() + record.map_or(0, |record| record.value.as_bytes().len());
+        self.read.borrow_mut().insert(key.to_vec(), bytes).is_none()
+    }
+
+    /// Returns the reason for which a cluster would refuse a cross-shard call with these reads.
+    fn limit_fault(&self, writes: usize) -> Option<String> {
+        let (reads, bytes) = (self.reads.get(), self.read.borrow().values().sum::<usize>());
+        let refusal = if reads + writes > TXN_OPS_MAX {
+            Refusal::TooManyReadsAndWrites { reads: reads as u64, writes: writes as u64 }
+        } else if bytes > READ_BYTES_MAX {
+            Refusal::CallReadsTooLarge { bytes: bytes as u64 }
+        } else {
+            return None;
+        };
+        Some(refusal.to_string())
+    }
+
     fn note(&self, key: &[u8]) {
         let mut keys = self.keys.borrow_mut();
         if keys.len() < 2 && keys.iter().all(|first| tag(first) != tag(key)) {
@@ -193,7 +229,7 @@ impl TagCheck<'_> {
         }
     }
 
-    fn fault(&self) -> Option<String> {
+    fn tag_fault(&self) -> Option<String> {
         if let Some(range) = self.wide.get() {
             return Some(format!(
                 "the scan of {range:?} can reach another tag: start the range with a whole {{tag}}, \
@@ -210,10 +246,12 @@ impl TagCheck<'_> {
     }
 }
 
-impl View for TagCheck<'_> {
+impl View for RuleCheck<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
         self.note(key.as_bytes());
-        self.model.get(key)
+        let record = self.model.get(key)?;
+        self.reads.update(|reads| reads + usize::from(self.count(key.as_bytes(), record.as_ref())));
+        Ok(record)
     }
 
     fn scan(
@@ -227,7 +265,11 @@ impl View for TagCheck<'_> {
         } else {
             self.wide.get_or_init(|| range.clone());
         }
-        self.model.scan(range, reverse, visit)
+        self.reads.update(|reads| reads + 1);
+        self.model.scan(range, reverse, &mut |key, record| {
+            self.count(key, Some(&record));
+            visit(key, record)
+        })
     }
 
     fn components(&self) -> &dyn Components {

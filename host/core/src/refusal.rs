@@ -11,9 +11,9 @@ use crate::ids::{LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, COMPONENTS_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX,
-    LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX,
-    RESULTS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
-    TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READ_BYTES_MAX,
+    READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX, TXN_BYTES_MAX,
+    TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 
 /// The reasons for which a command is not tried.
@@ -127,6 +127,8 @@ pub enum Refusal {
     },
     /// The shard has as many quotas as it can.
     TooManyQuotas,
+    /// The keys and values that a cross-shard call reads are too large.
+    CallReadsTooLarge { bytes: u64 },
 }
 
 /// The unit of a quota's limit.
@@ -199,6 +201,9 @@ impl fmt::Display for Refusal {
                 write!(f, "a range was read before {oldest}, the oldest revision that can be told")
             }
             Self::ReadsTooLarge { bytes } => large(f, "read set is", bytes, READS_BYTES_MAX),
+            Self::CallReadsTooLarge { bytes } => {
+                large(f, "a cross-shard call reads", bytes, READ_BYTES_MAX)
+            }
             Self::ResultsTooLarge { bytes } => {
                 large(f, "the records to get are", bytes, RESULTS_BYTES_MAX)?;
                 write!(f, ": get fewer in one transaction")

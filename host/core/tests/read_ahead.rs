@@ -186,6 +186,18 @@ fn read_ahead_reads_a_range_of_several_shards_as_far_as_each_has_come() {
 }
 
 #[test]
+fn scanned_key_is_not_fetched_again() {
+    for (reverse, keys) in [(false, ["a", "b", "c"]), (true, ["c", "b", "a"])] {
+        let (mut known, range) = (nothing(), KeyRange::from("a".."z"));
+        known.knows_pages(&range, reverse, vec![(HOME, page(5, &keys, false))]).unwrap();
+        assert_eq!(scan(&known, &range, reverse, 2).unwrap(), keys[..2]);
+        assert!(keys[..2].iter().all(|name| known.get(&key(name)).unwrap().is_some()));
+        // The scan stopped before this key, so its range read does not cover the key.
+        assert!(known.get(&key(keys[2])).is_err());
+    }
+}
+
+#[test]
 fn prefetch_asks_for_all_missing_keys_in_one_step() {
     let mut known = nothing();
     known.knows_key(key("b"), None).unwrap();

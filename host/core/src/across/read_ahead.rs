@@ -144,7 +144,7 @@ impl ReadAhead {
             return Err(Refusal::TooManyReadsAndWrites { reads: reads as u64, writes: 0 });
         }
         let bytes = self.bytes as u64;
-        if self.bytes > READ_BYTES_MAX { Err(Refusal::ReadsTooLarge { bytes }) } else { Ok(()) }
+        if self.bytes > READ_BYTES_MAX { Err(Refusal::CallReadsTooLarge { bytes }) } else { Ok(()) }
     }
 
     /// Returns all reads that the runs were told.
@@ -159,6 +159,12 @@ impl ReadAhead {
         keys.chain(ranges).collect()
     }
 
+    /// Returns the record of a key, if a read of the key or a scan has it in the read set.
+    fn record(&self, key: &Key) -> Option<Option<Record>> {
+        let scanned = || self.scans.iter().find_map(|scan| scan.record(key)).cloned().map(Some);
+        self.records.get(key).cloned().or_else(scanned)
+    }
+
     fn needs(&self, need: Need) -> HostError {
         *self.need.borrow_mut() = Some(need);
         HostError::new("reading ahead", "it is not known yet")
@@ -166,6 +172,14 @@ impl ReadAhead {
 }
 
 impl ScanProgress {
+    /// Returns the record of a key that a run has scanned. Later items are not in the read set.
+    fn record(&self, key: &Key) -> Option<&Record> {
+        let scanned = &self.items[..self.told.get().min(self.items.len())];
+        let order =
+            |(item, _): &(Key, Record)| if self.reverse { key.cmp(item) } else { item.cmp(key) };
+        scanned.binary_search_by(order).ok().map(|at| &scanned[at].1)
+    }
+
     /// Returns the pieces up to the last item that a run was told.
     fn told_pieces(&self) -> impl Iterator<Item = (KeyRange, ShardId, Revision)> {
         let last = self.told.get().checked_sub(1).and_then(|at| self.items.get(at));
@@ -181,15 +195,11 @@ impl ScanProgress {
 
 impl View for ReadAhead {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        match self.records.get(key) {
-            Some(record) => Ok(record.clone()),
-            None => Err(self.needs(Need::Keys(vec![key.clone()]))),
-        }
+        self.record(key).ok_or_else(|| self.needs(Need::Keys(vec![key.clone()])))
     }
 
     fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
-        let missing: BTreeSet<_> =
-            keys.iter().filter(|key| !self.records.contains_key(*key)).collect();
+        let missing: BTreeSet<_> = keys.iter().filter(|key| self.record(key).is_none()).collect();
         if missing.is_empty() {
             return Ok(());
         }

@@ -106,6 +106,12 @@ impl Guest for Probes {
         regex::Regex::new(&pattern).unwrap().is_match(&text)
     }
 
+    fn rewrite(count: u32) {
+        for key in (0..count).map(|number| format!("row/{number}")) {
+            store::put(&key, store::get(&key).unwrap_or_default());
+        }
+    }
+
     fn touch(key: String, prefix: String) {
         store::prefix_iter(prefix).for_each(|item| assert!(store::delete(item.key)));
         store::put(key, "touched");

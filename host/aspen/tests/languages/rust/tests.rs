@@ -76,6 +76,14 @@ fn second_tag_faults_unless_the_call_is_cross_shard() {
 }
 
 #[test]
+fn cross_shard_call_has_the_limit_of_a_transaction() {
+    let mut shard = Harness::new().across();
+    shard.invoke(Probes::rewrite, (512,));
+    let fault = format!("{:?}", shard.try_invoke(Probes::rewrite, (513,)));
+    assert!(fault.contains("513 reads"), "{fault}");
+}
+
+#[test]
 fn decimal_is_read_back() {
     let mut shard = Harness::new();
     shard.invoke(Probes::add_decimal, ("0.10".into(),));
