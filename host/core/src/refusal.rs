@@ -201,9 +201,6 @@ impl fmt::Display for Refusal {
                 write!(f, "a range was read before {oldest}, the oldest revision that can be told")
             }
             Self::ReadsTooLarge { bytes } => large(f, "read set is", bytes, READS_BYTES_MAX),
-            Self::CallReadsTooLarge { bytes } => {
-                large(f, "a cross-shard call reads", bytes, READ_BYTES_MAX)
-            }
             Self::ResultsTooLarge { bytes } => {
                 large(f, "the records to get are", bytes, RESULTS_BYTES_MAX)?;
                 write!(f, ": get fewer in one transaction")
@@ -215,6 +212,7 @@ impl fmt::Display for Refusal {
             Self::TooManyQuotas => full(f, QUOTAS_MAX, "quotas, no more fit"),
             Self::TooManyPrepared
             | Self::TooManyShards { .. }
+            | Self::CallReadsTooLarge { .. }
             | Self::LeaseElsewhere { .. }
             | Self::LeaseAcrossShards
             | Self::RangeAcrossShards
@@ -242,6 +240,9 @@ impl Refusal {
             }
             Self::RangeAcrossShards => {
                 write!(f, "a range read of a transaction lies on several shards")
+            }
+            Self::CallReadsTooLarge { bytes } => {
+                large(f, "a cross-shard call reads", bytes, READ_BYTES_MAX)
             }
             _ => Ok(()),
         }

@@ -99,14 +99,7 @@ fn commands() -> Vec<Command> {
     let transact = Transact { reads: reads(), then, otherwise, return_values: true };
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = encode_vals(&vals()).unwrap();
-    let call = Call {
-        key: key("c"),
-        component,
-        function: "f".into(),
-        args,
-        reads: reads(),
-        scope: Default::default(),
-    };
+    let call = Call { reads: reads(), ..Call::new(key("c"), component, "f".into(), args) };
     let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"wasm") };
     let txn = TxnId { begun: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
     let (prepare_ids, time) = (vec![(SHARD, 4)], Timestamp::new(300));
@@ -410,8 +403,7 @@ fn pointed() -> AliasTarget {
 fn schedule() -> Schedule {
     let component = ComponentRef::Hash(ComponentHash::new([7; 32]));
     let (function, args) = ("f".into(), encode_vals(&vals()).unwrap());
-    let call =
-        Call { key: key("c"), component, function, args, reads: vec![], scope: Default::default() };
+    let call = Call::new(key("c"), component, function, args);
     let (time, ended) = (Timestamp::new(300), Ok(CallEndKind::Faulted(GuestFault::OutOfFuel)));
     let last = Some(LastRun { time, ended });
     let (caller, due) = (Caller::LOCAL, Timestamp::new(900));

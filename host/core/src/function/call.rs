@@ -27,7 +27,7 @@ pub struct Call {
     pub scope: CallScope,
 }
 
-/// What a call may touch, and on whose behalf it runs. The scope is part of the log entry, so all
+/// The keys that a call may touch, and its principal. The scope is part of the log entry, so all
 /// replicas enforce the same one. The default restricts nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallScope {
@@ -40,6 +40,11 @@ pub struct CallScope {
 }
 
 impl Call {
+    /// Returns a call that depends on no reads and has the default scope.
+    pub fn new(key: Key, component: ComponentRef, function: String, args: Bytes) -> Self {
+        Self { key, component, function, args, reads: vec![], scope: CallScope::default() }
+    }
+
     /// Checks the limits on bytes and reads.
     pub fn check(&self) -> Result<(), Refusal> {
         if self.args.len() > VALS_BYTES_MAX {

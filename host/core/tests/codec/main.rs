@@ -109,14 +109,7 @@ fn transaction() -> Transact {
 fn commands() -> [Command; 25] {
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = Bytes::from_static(&[1, 0]);
-    let call = Call {
-        key: key("c"),
-        component,
-        function: "f".into(),
-        args,
-        reads: vec![],
-        scope: Default::default(),
-    };
+    let call = Call::new(key("c"), component, "f".into(), args);
     let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"w") };
     [
         Command::OpenSession,

@@ -147,14 +147,7 @@ fn command() -> impl Strategy<Value = Command> {
     let call = key().prop_map(|key| {
         let component = ComponentRef::Name(Name::new("component-0").unwrap());
         let (function, args) = ("run".to_string(), Bytes::new());
-        Command::Call(Call {
-            key,
-            component,
-            function,
-            args,
-            reads: vec![],
-            scope: Default::default(),
-        })
+        Command::Call(Call::new(key, component, function, args))
     });
     let name = || (0..2u8).prop_map(|n| Name::new(format!("component-{n}")).unwrap());
     let point = (name(), 0..3u8).prop_map(|(name, number)| Command::Point {
@@ -171,7 +164,7 @@ fn command() -> impl Strategy<Value = Command> {
         (key(), 0..3u8).prop_map(|(key, number)| {
             let component = ComponentRef::Hash(ComponentHash::of(&[number; 50]));
             let (function, args) = ("run".to_string(), Bytes::new());
-            Call { key, component, function, args, reads: vec![], scope: Default::default() }
+            Call::new(key, component, function, args)
         })
     };
     // Entry time goes on by 10 ms an entry.
