@@ -70,6 +70,8 @@ pub async fn run(
     let mut known = ReadAhead::new(component, code);
     let seed = rand::random();
     let mut clock = CallClock { time: home.now(), covered: BTreeMap::new() };
+    // The commit must not be earlier than the call's time, even if the machine's clock steps back.
+    home.follow(clock.time);
     // Each round adds a read, and `ReadAhead` refuses more reads than a transaction may have.
     loop {
         let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
