@@ -30,7 +30,8 @@ use crate::session::Session;
 pub struct Options {
     /// Limit of a whole operation with all its repeats: 30 s; longer for the end of a large upload.
     pub limit: Duration,
-    /// Limit of one attempt at one node: 5 s; of an upload, which is compiled first, at least 25 s.
+    /// Timeout of the first attempt at one node: 5 s. It doubles after each attempt that times out.
+    /// An upload, which is compiled first, gets at least 45 s.
     pub attempt: Duration,
 }
 

@@ -252,7 +252,7 @@ impl Link {
     async fn ask_until_answered(
         &self,
         target: Target,
-        attempt: Duration,
+        mut attempt: Duration,
         body: &(dyn Fn() -> Bytes + Sync),
     ) -> Result<Delivery, RequestError> {
         let end = Instant::now() + self.limit.max(attempt);
@@ -266,7 +266,7 @@ impl Link {
             }
             let node = self.table().node_for(target);
             let left = end.saturating_duration_since(Instant::now());
-            let (body, deadline) = (body(), left.min(attempt));
+            let (body, deadline, sent) = (body(), left.min(attempt), Instant::now());
             let result = match target {
                 Target::Leader(shard) => {
                     self.attempt_while_it_leads(shard, &node, body, deadline).await
@@ -290,6 +290,11 @@ impl Link {
                 }
                 Attempt::Later { refused, .. } => return RefusedSnafu { refused }.fail(),
                 Attempt::Unsure { why } => {
+                    // Each retry adds load, so a fixed timeout that is too short would stay too
+                    // short. Double it, as TCP does (RFC 6298, section 5.5).
+                    if sent.elapsed() >= attempt {
+                        attempt = attempt.saturating_mul(2);
+                    }
                     repeated = true;
                     (true, why)
                 }
@@ -371,8 +376,8 @@ impl Link {
         let text = match error {
             // A peer that is gone loses its connection sooner.
             NetError::Deadline { sent: true, after, .. } if *after > IDLE_TIMEOUT => format!(
-                "{} answers, but has no result after {after:?}: perhaps no majority of the shard's \
-                 replicas answers",
+                "{} answers, but has no result after {after:?}: the request is slow, or no \
+                 majority of the shard's replicas answers",
                 node.addr
             ),
             error => error.to_string(),

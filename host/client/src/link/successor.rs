@@ -176,7 +176,7 @@ mod tests {
                 let leader = if self.begun.elapsed() < ELECTED_AFTER { 1 } else { 2 };
                 return Box::pin(async move { Ok(info(2, leader)) });
             }
-            let answers = !self.is_first_dead;
+            let answers = !self.is_first_dead && after >= ANSWERS_AFTER;
             Box::pin(async move {
                 sleep(if answers { ANSWERS_AFTER } else { after }).await;
                 let late = NetError::Deadline { peer, after, sent: true };
@@ -200,6 +200,13 @@ mod tests {
 
     /// Asks the first node as the leader; returns the time, the questions to the second, and `repeated`.
     async fn ask(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
+        let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
+        let delivery = link.ask_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
+        let asked = *transport.asked_second.lock().unwrap();
+        (transport.begun.elapsed(), asked, delivery.repeated)
+    }
+
+    fn link(is_first_dead: bool, round_trip: Duration, attempt: Duration) -> (Link, Arc<TwoNodes>) {
         let node = |port| {
             let id = Secret::generate().public();
             PeerAddr { id, addr: SocketAddr::from(([127, 0, 0, 1], port)).into() }
@@ -208,12 +215,18 @@ mod tests {
         let asked_second = Mutex::new(0);
         let transport =
             Arc::new(TwoNodes { nodes, begun, is_first_dead, round_trip, asked_second });
-        let (limit, attempt) = (Duration::from_secs(30), Duration::from_secs(5));
-        let link = Link::new(transport.clone(), nodes.to_vec(), limit, attempt);
+        let link = Link::new(transport.clone(), nodes.to_vec(), Duration::from_secs(30), attempt);
         link.table().note_leads(&nodes[0], &[SHARD]);
+        (link, transport)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_that_outlasts_the_attempt_timeout_is_answered() {
+        let (_, transport) = link(false, Duration::ZERO, Duration::ZERO);
+        let only_first = vec![transport.nodes[0]];
+        let link = Link::new(transport, only_first, ANSWERS_AFTER * 8, ANSWERS_AFTER / 100);
         let delivery = link.ask_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
-        let asked = *transport.asked_second.lock().unwrap();
-        (begun.elapsed(), asked, delivery.repeated)
+        assert!(delivery.repeated);
     }
 
     /// Before, a client waited for the end of the connection, or of its attempt.
