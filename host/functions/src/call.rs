@@ -53,8 +53,9 @@ pub(crate) fn run(
     match call.run(component, args, input.args.len()) {
         Ok(end) => call.finish(end, None),
         Err(error) => {
-            let cause = cause(&error);
-            let fault = call_fault(error, &call.state())?;
+            let state = call.state();
+            let cause = cause(&error, &state);
+            let fault = call_fault(error, &state)?;
             call.finish(CallEnd::Faulted(fault), cause)
         }
     }
@@ -173,8 +174,12 @@ impl Call<'_> {
     }
 
     fn state(&self) -> CallState {
-        let is_refused_memory = self.store.data().growth.is_refused;
-        CallState { is_started: self.is_started, is_refused_memory }
+        let data = self.store.data();
+        CallState {
+            is_started: self.is_started,
+            is_refused_memory: data.growth.is_refused,
+            has_logged_cause: GuestFault::Unreachable.cause(&data.log).is_some(),
+        }
     }
 
     /// Returns the result of a call that ended so. `cause` tells more of a fault.

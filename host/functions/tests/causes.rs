@@ -36,7 +36,7 @@ fn functions_fault_tells_a_panic_from_calls_that_are_too_deep() {
             (func (export "run") (call $down (i32.const {depth})))"#
         ))
     };
-    check(&down(5_000), GuestFault::Unreachable, None);
+    check(&down(5_000), GuestFault::Unreachable, Some("aborted in function down"));
     check(&down(50_000), GuestFault::Unreachable, too_deep);
 }
 
@@ -72,4 +72,11 @@ fn out_of_fuel_names_the_running_function_and_its_callers() {
     let cause = "in function shop::spin, called by checkout";
     check(&plain(named), GuestFault::OutOfFuel, Some(cause));
     check(&plain(r#"(func (export "run") (loop (br 0)))"#), GuestFault::OutOfFuel, None);
+}
+
+#[test]
+fn abort_without_a_message_names_the_running_function() {
+    let named = r#"(func $abort unreachable) (func $checkout (export "run") (call $abort))"#;
+    let cause = "aborted in function abort, called by checkout";
+    check(&plain(named), GuestFault::Unreachable, Some(cause));
 }

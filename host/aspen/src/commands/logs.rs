@@ -6,6 +6,7 @@ use std::time::Duration;
 use aspen_client::{
     CallEndKind, CallNote, Client, ComponentHash, FunctionStatistics, Histogram, LogPosition, Name,
 };
+use aspen_core::function::GuestFault;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
@@ -153,7 +154,16 @@ fn row(of: &FunctionStatistics, names: &[Name]) -> String {
         micros.quantile(990),
     );
     for (fault, count) in &of.faulted {
-        text += &format!("\n{:>61} {count} x {fault}", "");
+        // Faults are counted by kind, and only the first of a kind is kept.
+        let has_key = matches!(
+            fault,
+            GuestFault::WrongShard { .. }
+                | GuestFault::OutOfReach { .. }
+                | GuestFault::RangeSpansShards { .. }
+                | GuestFault::OtherTag { .. }
+        );
+        let example = if has_key && *count > 1 { "of this kind, the first: " } else { "" };
+        text += &format!("\n{:>61} {count} x {example}{fault}", "");
     }
     text
 }

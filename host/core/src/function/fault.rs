@@ -76,8 +76,18 @@ impl GuestFault {
     /// Returns the cause of this fault, if the log lines of its call tell one.
     pub fn cause<'a>(&self, lines: &'a [String]) -> Option<&'a str> {
         let cause = lines.last()?.strip_prefix(CAUSE);
-        // A call can run out of fuel after any line of its own.
-        cause.filter(|cause| *self != Self::OutOfFuel || cause.starts_with(FUEL_CAUSE))
+        cause.filter(|cause| match self {
+            // The host raises these after any line of the guest.
+            Self::OutOfFuel => cause.starts_with(FUEL_CAUSE),
+            Self::TooManyWrites
+            | Self::WrongShard { .. }
+            | Self::ResultTooLarge
+            | Self::OutOfReach { .. }
+            | Self::RangeSpansShards { .. }
+            | Self::OtherTag { .. }
+            | Self::RevisionUnknown => false,
+            _ => true,
+        })
     }
 }
 
@@ -136,6 +146,7 @@ mod tests {
         check(GuestFault::Unreachable, &[], "panicked, or called too deep");
         check(GuestFault::OutOfBounds, &["failed: x"], "access out of bounds: x");
         check(GuestFault::OutOfFuel, &["failed: x"], "out of fuel");
+        check(GuestFault::ResultTooLarge, &["failed: x"], &GuestFault::ResultTooLarge.to_string());
         check(GuestFault::OutOfFuel, &["failed: in function f"], "out of fuel: in function f");
     }
 }

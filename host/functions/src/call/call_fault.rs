@@ -19,7 +19,7 @@ const TOO_MUCH_DATA: &str = "too much data is being copied";
 /// Enough for the text that has an address.
 const BEGINNING_BYTES: usize = 80;
 
-/// Functions named when the fuel ends: the innermost is often a helper such as `memcpy`.
+/// Functions that a cause names: the innermost is often a helper such as `memcpy`.
 const FUNCTIONS_NAMED_MAX: usize = 3;
 
 /// The progress of a call when an error ended it.
@@ -28,6 +28,8 @@ pub(super) struct CallState {
     pub is_started: bool,
     /// The guest was refused memory before. If it then gives up, this is the reason.
     pub is_refused_memory: bool,
+    /// The guest's last log line states why it gave up.
+    pub has_logged_cause: bool,
 }
 
 /// Returns the guest's fault behind an error, or the failure of this machine.
@@ -37,6 +39,7 @@ pub(super) fn call_fault(
 ) -> Result<GuestFault, HostError> {
     let error = match error.downcast::<CallStop>() {
         Ok(CallStop::Guest(fault)) => return Ok(fault),
+        Ok(CallStop::Length(_)) => return Ok(GuestFault::KeyOrValueLength),
         Ok(CallStop::Machine(fault)) => return Err(fault),
         Err(error) => error,
     };
@@ -55,9 +58,10 @@ pub(super) fn call_fault(
 }
 
 /// Returns the cause of a guest's fault in words, where the fault alone does not tell it.
-pub(super) fn cause(error: &wasmtime::Error) -> Option<String> {
+pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String> {
     match error.downcast_ref::<CallStop>() {
         Some(CallStop::Guest(GuestFault::OutOfFuel)) => return running_functions(error),
+        Some(CallStop::Length(cause)) => return Some(cause.clone()),
         Some(_) => return None,
         None => {}
     }
@@ -65,8 +69,11 @@ pub(super) fn cause(error: &wasmtime::Error) -> Option<String> {
         Some(Trap::OutOfFuel) => running_functions(error),
         Some(Trap::UnreachableCodeReached) => {
             let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
-            let slots = slots_exceeded(frames.map(|at| (at.module().name(), at.func_name())))?;
-            Some(format!("called too deep, beyond {slots} slots"))
+            match slots_exceeded(frames.map(|at| (at.module().name(), at.func_name()))) {
+                Some(slots) => Some(format!("called too deep, beyond {slots} slots")),
+                None if state.has_logged_cause || state.is_refused_memory => None,
+                None => running_functions(error).map(|place| format!("aborted {place}")),
+            }
         }
         Some(Trap::MemoryOutOfBounds) => {
             let text = "an address below zero, as when the stack in its memory is full";
@@ -83,8 +90,8 @@ pub(super) fn cause(error: &wasmtime::Error) -> Option<String> {
     }
 }
 
-/// Names the innermost functions at the end of the fuel. This is one sample of a profile: a function
-/// is on the stack with a probability equal to its share of the fuel.
+/// Names the innermost functions on the stack. At the end of the fuel this is one sample of a
+/// profile: a function is on the stack with a probability equal to its share of the fuel.
 fn running_functions(error: &wasmtime::Error) -> Option<String> {
     let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
     let mut names: Vec<_> = frames.filter_map(|at| function_name(at.func_name()?)).collect();

@@ -17,6 +17,9 @@ use super::overlay::Overlay;
 use crate::profile::class::Limits;
 use crate::profile::limits::{LOG_LINE_BYTES_MAX, LOG_LINES_MAX};
 
+/// The part of an oversized key that its fault shows.
+const KEY_SHOWN_BYTES: usize = 40;
+
 /// The view of a call, without its lifetime: wasmtime's store holds only `'static` data.
 struct ErasedView(NonNull<dyn View>);
 
@@ -88,7 +91,10 @@ impl CallData {
     /// Returns a guest's key, or a fault if its length is wrong or another shard has it.
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<Key, CallStop> {
         // The length is checked first, for a key of another shard becomes part of the outcome.
-        let key = Key::new(bytes.to_vec()).map_err(|_| GuestFault::KeyOrValueLength)?;
+        let key = Key::new(bytes.to_vec()).map_err(|error| {
+            let start = bytes[..bytes.len().min(KEY_SHOWN_BYTES)].escape_ascii();
+            CallStop::Length(format!("{error}; it starts with \"{start}\""))
+        })?;
         let shard = self.router.shard(bytes);
         if shard != self.shard {
             return Err(GuestFault::WrongShard { key, shard }.into());

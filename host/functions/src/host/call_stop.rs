@@ -13,6 +13,8 @@ use aspen_core::view::HostError;
 pub(crate) enum CallStop {
     /// The guest broke a limit.
     Guest(GuestFault),
+    /// The guest caused [`GuestFault::KeyOrValueLength`]. The text names the key and the limit.
+    Length(String),
     /// This machine failed.
     Machine(HostError),
 }
@@ -33,6 +35,7 @@ impl fmt::Display for CallStop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CallStop::Guest(fault) => fault.fmt(f),
+            CallStop::Length(cause) => cause.fmt(f),
             CallStop::Machine(fault) => fault.fmt(f),
         }
     }

@@ -125,7 +125,8 @@ fn get_many(
     // This is the price of the call itself. Each key then costs as much as a `get` of it.
     charge(&mut ctx, HOST_CALL_FUEL, 0)?;
     if names.len() > KEYS_ASKED_MAX {
-        return Err(CallStop::from(GuestFault::KeyOrValueLength).into());
+        let cause = format!("get-many has {} keys; the limit is {KEYS_ASKED_MAX}", names.len());
+        return Err(CallStop::Length(cause).into());
     }
     let mut keys = Vec::with_capacity(names.len());
     for at in 0..names.len() {
@@ -170,7 +171,7 @@ fn put(mut ctx: Ctx<'_>, (name, value): (WasmList<u8>, WasmList<u8>)) -> wasmtim
     charge(&mut ctx, 0, value.len())?;
     let key = key(&mut ctx, &name)?;
     let value = Value::new(value.as_le_slice(&ctx).to_vec());
-    let value = value.map_err(|_| CallStop::from(GuestFault::KeyOrValueLength))?;
+    let value = value.map_err(|error| CallStop::Length(format!("{key}: {error}")))?;
     Ok(ctx.data_mut().overlay.put(key, value)?)
 }
 
