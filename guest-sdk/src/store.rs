@@ -119,7 +119,8 @@ pub fn get_json<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
 /// Stores a value as JSON.
 ///
 /// # Panics
-/// If JSON cannot hold the value: NaN, an infinity, `Some(None)`, a map whose keys are structs.
+/// If JSON cannot hold the value: NaN, an infinity, `Some(None)`, a duplicate key, a map whose
+/// keys are structs.
 pub fn put_json<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
     put(key.as_ref(), value::to_json(key.as_ref(), value));
 }

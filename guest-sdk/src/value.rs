@@ -34,15 +34,11 @@ pub(crate) fn from_json<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
 
 /// Returns a value for `key` as JSON.
 pub(crate) fn to_json<T: Serialize + ?Sized>(key: &[u8], value: &T) -> String {
-    let json = serde_json::to_string(value);
-    let json = json.unwrap_or_else(|error| fail("write", key, type_name::<T>(), &error));
-    // serde_json writes `null` for what it cannot represent, so other texts need no second pass.
-    if json.contains("null")
-        && let Err(error) = cbor::check_json(value)
-    {
+    if let Err(error) = cbor::check_json(value) {
         fail("write", key, type_name::<T>(), &error);
     }
-    json
+    serde_json::to_string(value)
+        .unwrap_or_else(|error| fail("write", key, type_name::<T>(), &error))
 }
 
 /// Ends the call. The caller gets the text.

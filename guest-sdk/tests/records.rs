@@ -155,6 +155,14 @@ fn value_that_would_come_back_different_fails_at_the_write() {
     assert_fails(call(|| store::put_as("key", &[Some(None::<u8>)])), "0: Some(None)");
     assert_fails(call(|| store::put_json("key", &Some(None::<u8>))), "Some(None)");
     assert_fails(call(|| store::put_json("key", &Some(f32::NAN))), "JSON has no NaN");
+    #[derive(Serialize)]
+    struct Open {
+        id: u8,
+        #[serde(flatten)]
+        rest: BTreeMap<&'static str, u8>,
+    }
+    let twice = Open { id: 1, rest: [("id", 2)].into() };
+    assert_fails(call(|| store::put_json("key", &twice)), "duplicate");
     let nested = |depth| (0..depth).fold(json!(1), |inner, _| json!([inner]));
     assert_round_trip(nested(128));
     assert_fails(call(|| store::put_as("key", &nested(129))), "more than 128 levels");

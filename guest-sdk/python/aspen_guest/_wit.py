@@ -99,6 +99,8 @@ class Type:
         elif self.cls is float:
             if _F32_OVERFLOW <= abs(float(value)) < float("inf") and kind == "F32":
                 raise OverflowError(f"{path} is {value}, which is too large for f32")
+            if type(value) is int and float(value) != value:
+                raise OverflowError(f"{path} is {value}, which a float cannot hold exactly")
         elif kind == "List":
             for index, item in enumerate(value):
                 self.parts[0].check(item, f"{path}[{index}]")

@@ -24,6 +24,7 @@ _CONSTANTS = {20: False, 21: True, 22: None}
 _FLOATS = {25: ">e", 26: ">f", 27: ">d"}
 _JSON_SCALARS = {int, float, str, bool, type(None)}
 _JSON_KEYS = {str}
+_JSON_NESTING_MAX = 127  # The most that serde_json, and so the Rust SDK, reads.
 _NAN = b"\xfb\x7f\xf8\0\0\0\0\0\0"
 
 
@@ -71,9 +72,9 @@ def _show(path: list[Any]) -> str:
     return "value" + "".join(f"[{step!r}]" for step in path)
 
 
-def _check_nesting(depth: int) -> None:
-    if depth >= NESTING_MAX:
-        raise ValueError(f"value is nested more than {NESTING_MAX} levels deep")
+def _check_nesting(depth: int, limit: int = NESTING_MAX) -> None:
+    if depth >= limit:
+        raise ValueError(f"value is nested more than {limit} levels deep")
 
 
 def _write_head(out: bytearray, major: int, argument: int) -> None:
@@ -172,7 +173,7 @@ def _check_json(value: Any, path: list[Any]) -> None:
         if kind not in _JSON_SCALARS:
             raise wrong_type(_show(path), "int, float, str, bool, None, list or dict", value)
         return
-    _check_nesting(len(path))
+    _check_nesting(len(path), _JSON_NESTING_MAX)
     if kind is dict and not _JSON_KEYS.issuperset(map(type, value)):
         key = next(key for key in value if type(key) is not str)
         raise wrong_type(f"a JSON key in {_show(path)}", "str", key)

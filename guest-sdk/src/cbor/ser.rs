@@ -19,7 +19,8 @@ pub(crate) fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Erro
     write(value, false)
 }
 
-/// Fails for a value that serde_json would replace by `null`: NaN, an infinity, `Some(None)`.
+/// Fails for a value that serde_json would write with a loss: NaN, an infinity and `Some(None)`
+/// become `null`, and a flattened map can repeat the name of a field.
 pub(crate) fn check_json<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
     write(value, true).map(drop)
 }

@@ -1,13 +1,14 @@
 // Builds the component and prints its path. `aspen build` runs this.
 //
 // Installs the packages of package.json if they differ from node_modules, checks the types, bundles
-// app.ts with the wrapper of call.ts, and snapshots the bundle in the JavaScript engine. The last
-// step is slow, and is skipped if its inputs are unchanged. The component imports nothing of WASI.
+// app.ts with the wrapper of call.ts, checks that promises are awaited, and snapshots the bundle in
+// the JavaScript engine. The last step is slow, and is skipped if its inputs are unchanged. The
+// component imports nothing of WASI.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
-import { join, posix } from 'node:path';
+import { join, posix, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 /**
@@ -34,7 +35,7 @@ try {
   }
   run('node_modules/.bin/tsc', ['--project', 'aspen-guest']);
   mkdirSync('build', { recursive: true });
-  await bundle();
+  checkPromises(await bundle());
   console.log(await snapshot(world));
 } catch (error) {
   // A program that exited with an error has printed its reason.
@@ -61,7 +62,21 @@ function isInstalled() {
   return wanted(read('package.json')) === wanted(locked) && Object.entries(packages).every(isThere);
 }
 
-/** Writes build/bundle.js, whose exports are the wrapped functions of app.ts. */
+/** The engine ignores a rejected promise that nobody awaits, so the call would commit. */
+function checkPromises(sources) {
+  const isOwn = (path) => !/^(aspen-guest|build)\/|(^|\/)node_modules\//.test(path);
+  const own = sources.filter((path) => isOwn(path) && existsSync(path));
+  const rules = { 'no-floating-promises': 'error', 'no-misused-promises': 'error' };
+  const config = { plugins: ['typescript'], categories: { correctness: 'off' }, rules };
+  writeFileSync('build/oxlint.json', JSON.stringify(config));
+  const options = ['--type-aware', '--no-ignore', '--format=unix', '--config=build/oxlint.json'];
+  run('node_modules/.bin/oxlint', [...options, ...own.map((path) => resolve(path))]);
+}
+
+/**
+ * Writes build/bundle.js, whose exports are the wrapped functions of app.ts. Returns the paths of
+ * its sources.
+ */
 async function bundle() {
   const { build } = await import('rolldown');
   if (!process.env.ASPEN_FUNCTIONS) throw new Error('run this script with `aspen build`');
@@ -90,8 +105,10 @@ export { wrapped${index} as ${name} };
     write: false,
     output: { file: 'build/bundle.js', codeSplitting: false, sourcemap: 'hidden' },
   });
-  const table = JSON.stringify(sourceLines(code, map));
-  writeFileSync('build/bundle.js', `${code}\nconst ASPEN_SOURCE_LINES = ${table};\n`);
+  const table = sourceLines(code, map);
+  const text = `${code}\nconst ASPEN_SOURCE_LINES = ${JSON.stringify(table)};\n`;
+  writeFileSync('build/bundle.js', text);
+  return table.files;
 }
 
 /** Returns the table with which call.ts maps a line of the bundle to its source. */

@@ -95,16 +95,7 @@ export function checked(type: Type, isArgument = false): Convert {
         ? copyParts(parts, value, [])
         : refuse(value, `expected a tuple of ${parts.length}`);
   }
-  if ('Record' in type) {
-    const parts = type.Record.map(({ name, ty }) => ({
-      name: camelCase(name),
-      check: checked(ty, isArgument),
-    }));
-    return (value) =>
-      typeof value === 'object' && value !== null
-        ? copyParts(parts, value, {})
-        : refuse(value, 'expected a record');
-  }
+  if ('Record' in type) return record(type.Record, isArgument);
   if ('Enum' in type) {
     const expected = `expected one of ${type.Enum.join(', ')}`;
     return (value) => (type.Enum.includes(value as string) ? value : refuse(value, expected));
@@ -115,6 +106,25 @@ export function checked(type: Type, isArgument = false): Convert {
     return (value) => (value === undefined || value === null ? undefined : some(value));
   }
   return variant(casesOf(type)!, isArgument);
+}
+
+function record(fields: Field[], isArgument: boolean): Convert {
+  const parts = fields.map(({ name, ty }) => ({
+    name: camelCase(name),
+    check: checked(ty, isArgument),
+  }));
+  const names = parts.map(({ name }) => name);
+  const optional = names.filter((_, index) => !isArgument && isNullable(fields[index]!.ty));
+  return (value) => {
+    if (typeof value !== 'object' || value === null) return refuse(value, 'expected a record');
+    // An omitted option is `none`, and a surplus field is ignored. Together they suggest a typo.
+    for (let index = 0; index < optional.length; index += 1) {
+      const name = optional[index]!;
+      const surplus = !(name in value) && Object.keys(value).find((key) => !names.includes(key));
+      if (surplus) refuse(value, `it has the unknown field ${surplus}, and lacks ${name}`);
+    }
+    return copyParts(parts, value, {});
+  };
 }
 
 function copyParts(

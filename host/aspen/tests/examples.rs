@@ -168,9 +168,14 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
     let (_, _, fault) = call(&["add", "{t}", "5"]);
     assert!(fault.contains("app.ts:5: RangeError: the value is no number of 8 bytes"), "{fault}");
 
-    // A function does not run in Node.js, so its globals must not pass the type check.
     let source = std::fs::read_to_string(project.join("app.ts")).unwrap();
-    std::fs::write(project.join("app.ts"), source + "Buffer.from('a');\n").unwrap();
-    let (code, _, errors) = run_in(folder, ASPEN, &["build", "typescript"]);
-    assert!(code != Some(0) && errors.contains("Cannot find name 'Buffer'"), "{errors}");
+    for (mistake, message) in [
+        ("Buffer.from('a');", "Cannot find name 'Buffer'"),
+        ("(async () => store.put('k', ''))();", "no-floating-promises"),
+        ("['k'].forEach(async (key) => store.put(key, ''));", "no-misused-promises"),
+    ] {
+        std::fs::write(project.join("app.ts"), format!("{source}{mistake}\n")).unwrap();
+        let (code, _, errors) = run_in(folder, ASPEN, &["build", "typescript"]);
+        assert!(code != Some(0) && errors.contains(message), "{errors}");
+    }
 }

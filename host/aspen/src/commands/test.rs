@@ -30,7 +30,7 @@ pub struct Test {
     /// List every call with its fuel, before the summary for each function.
     #[arg(long)]
     pub calls: bool,
-    /// Cargo's directory for the component, as in `aspen build`.
+    /// Cargo's directory for the component and the tests, as in `aspen build`.
     #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]
     pub target_dir: Option<PathBuf>,
     /// Arguments for the test runner (cargo test, unittest or node --test), such as a filter.
@@ -63,6 +63,11 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
     let socket = private.path().join("engine");
     listen(&socket, engine.clone()).map_err(|error| failed("listen for the tests", &error))?;
     runner.args(args).env("ASPEN_TEST_SOCKET", &socket).kill_on_drop(true);
+    if let Some(dir) = target_dir {
+        // The runner starts in the project's directory.
+        let dir = std::path::absolute(dir).map_err(|error| failed("find --target-dir", &error))?;
+        runner.env("CARGO_TARGET_DIR", dir);
+    }
     let status = tokio::select! {
         biased;
         () = stop => return Err(Failure::Refused { message: "interrupted".into() }),

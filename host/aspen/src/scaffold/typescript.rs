@@ -35,6 +35,8 @@ const PACKAGE: &str = r#"{
     "@bytecodealliance/componentize-js": "0.23.0",
     "@bytecodealliance/preview2-shim": "0.25.0",
     "@types/node": "20.19.43",
+    "oxlint": "1.99.0",
+    "oxlint-tsgolint": "7.1.2000",
     "rolldown": "1.3.2",
     "typescript": "7.0.2"
   }

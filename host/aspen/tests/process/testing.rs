@@ -23,7 +23,7 @@ pub fn aspen_test(project: &Path) -> Command {
             aspen.env_remove(&name);
         }
     }
-    aspen.env("ASPEN_TARGET_DIR", guests()).env("CARGO_TARGET_DIR", guests());
+    aspen.env("ASPEN_TARGET_DIR", guests());
     aspen.arg("test").arg(project);
     aspen
 }

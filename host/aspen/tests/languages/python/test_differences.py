@@ -107,9 +107,14 @@ class DifferencesTest(unittest.TestCase):
         )
         self.assertFalse(self.value("os.path.exists('/')"))
 
-    def test_system_call_of_c_code_faults_without_a_cause(self) -> None:
+    def test_system_call_of_c_code_aborts(self) -> None:
         query = "sqlite3.connect(':memory:').execute('select current_date').fetchone()"
-        self.check_faults({query: "panicked"})
+        self.check_faults({query: "^aborted in function"})
+
+    def test_json_is_no_deeper_than_the_other_sdks_read(self) -> None:
+        nested = "store.put_json('k', eval('[' * {0} + ']' * {0}))"
+        self.value(nested.format(127))
+        self.check_faults({nested.format(128): "more than 127 levels"})
 
     def test_random_function_of_sqlite_repeats(self) -> None:
         query = "sqlite3.connect(':memory:').execute('select random()').fetchone()"
@@ -151,6 +156,8 @@ class DifferencesTest(unittest.TestCase):
         )
         order = "wit_world.Order(1, 'ab', *[None] * 9)"
         self.check_faults({order: "return_order.from_ must be one character"}, "return_order")
+        order = "wit_world.Order(1, 'a', 2**53 + 1, *[None] * 8)"
+        self.check_faults({order: "unit_price is 9007199254740993"}, "return_order")
 
     def test_error_passes_a_context_manager_and_may_be_a_subclass(self) -> None:
         for code in ["with managed(): raise Err('no')", "class No(Err): pass\nraise No('no')"]:

@@ -167,6 +167,7 @@ test('a result that does not fit its type faults and writes nothing', async () =
     ['asF32', '1e39', /range of f32/],
     ['asList', 'Int32Array.of(1, -1)', /result\[1\] is -1/],
     ['asRow', '({ unitPrice: 1, delta: 2n ** 63n })', /result\.ok\.delta is 9223372036854775808n/],
+    ['asRow', '({ unitPrice: 1, detla: 2n })', /unknown field detla, and lacks delta/],
     ['asRow', `throw 'green'`, /result\.err is a string; expected one of light-red, blue/],
     ['asOutcome', 'null.x', /TypeError/],
     ['asOutcome', 'false', /result\.ok is false/],
@@ -266,6 +267,7 @@ test('async function commits all of its writes or none', async () => {
   await shard.call('evaluate', `(async () => { ${writes} })()`);
   assert.equal(shard.scan().length, 2);
   await gives([[`Promise.reject(new Error('nobody awaits this')); 'done'`, 'done']]);
+  await faults([['new Promise(() => {})', /aborted/]]);
 });
 
 test('localeCompare sorts ASCII as Node.js does', async () => {
