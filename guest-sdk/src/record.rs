@@ -37,12 +37,14 @@ pub struct Page {
 
 impl Item {
     /// Returns the value as [`crate::store::get_as`] does, without another host call.
+    #[track_caller]
     pub fn value_as<T: DeserializeOwned>(&self) -> T {
         value::from_record(&self.key, &self.record.value)
     }
 
     /// Returns the value as [`crate::store::get_u64`] does, without another host call.
+    #[track_caller]
     pub fn value_u64(&self) -> u64 {
-        value::number(&self.record.value)
+        value::number(&self.key, &self.record.value)
     }
 }

@@ -92,6 +92,7 @@ pub fn below(key: &Key) -> Range {
 /// If the value has another type, or a field that `T` lacks: writing `T` back would erase that
 /// field. Serde reads internally tagged, untagged and flattened types by its own rules; give those
 /// `#[serde(deny_unknown_fields)]`.
+#[track_caller]
 pub fn get_as<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
     let value = get(key.as_ref())?;
     Some(value::from_record(key.as_ref(), &value))
@@ -102,6 +103,7 @@ pub fn get_as<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
 ///
 /// # Panics
 /// If the value would be read back differently, as `Some(None)` would.
+#[track_caller]
 pub fn put_as<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
     put(key.as_ref(), value::to_record(key.as_ref(), value));
 }
@@ -111,6 +113,7 @@ pub fn put_as<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
 ///
 /// # Panics
 /// If the value is not JSON of type `T`.
+#[track_caller]
 pub fn get_json<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
     let value = get(key.as_ref())?;
     Some(value::from_json(key.as_ref(), &value))
@@ -121,6 +124,7 @@ pub fn get_json<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Option<T> {
 /// # Panics
 /// If JSON cannot hold the value: NaN, an infinity, `Some(None)`, a duplicate key, a map whose
 /// keys are structs.
+#[track_caller]
 pub fn put_json<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
     put(key.as_ref(), value::to_json(key.as_ref(), value));
 }
@@ -130,8 +134,10 @@ pub fn put_json<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
 ///
 /// # Panics
 /// If the value is not 8 bytes long.
+#[track_caller]
 pub fn get_u64(key: impl AsRef<[u8]>) -> Option<u64> {
-    get(key).map(|value| value::number(&value))
+    let value = get(key.as_ref())?;
+    Some(value::number(key.as_ref(), &value))
 }
 
 /// Keeps a number as 8 bytes, little endian.

@@ -11,37 +11,48 @@ use serde::de::DeserializeOwned;
 
 use crate::cbor;
 
-/// Returns a value that is a number of 8 bytes, little endian.
-pub(crate) fn number(value: &[u8]) -> u64 {
-    u64::from_le_bytes(value.try_into().expect("value is a number of 8 bytes"))
+/// Returns the value of `key`, which is a number of 8 bytes, little endian.
+#[track_caller]
+pub(crate) fn number(key: &[u8], value: &[u8]) -> u64 {
+    let bytes = value.try_into().map_err(|_| "it is not 8 bytes long");
+    u64::from_le_bytes(or_fail(bytes, "read", key, "u64"))
 }
 
 /// Returns the value of `key`, which is a record.
+#[track_caller]
 pub(crate) fn from_record<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
-    cbor::from_bytes(value).unwrap_or_else(|error| fail("read", key, type_name::<T>(), &error))
+    or_fail(cbor::from_bytes(value), "read", key, type_name::<T>())
 }
 
 /// Returns a value for `key` as a record.
+#[track_caller]
 pub(crate) fn to_record<T: Serialize + ?Sized>(key: &[u8], value: &T) -> Vec<u8> {
-    cbor::to_bytes(value).unwrap_or_else(|error| fail("write", key, type_name::<T>(), &error))
+    or_fail(cbor::to_bytes(value), "write", key, type_name::<T>())
 }
 
 /// Returns the value of `key`, which is JSON.
+#[track_caller]
 pub(crate) fn from_json<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
-    let decoded = serde_json::from_slice(value);
-    decoded.unwrap_or_else(|error| fail("read", key, type_name::<T>(), &error))
+    or_fail(serde_json::from_slice(value), "read", key, type_name::<T>())
 }
 
 /// Returns a value for `key` as JSON.
+#[track_caller]
 pub(crate) fn to_json<T: Serialize + ?Sized>(key: &[u8], value: &T) -> String {
-    if let Err(error) = cbor::check_json(value) {
-        fail("write", key, type_name::<T>(), &error);
+    or_fail(cbor::check_json(value), "write", key, type_name::<T>());
+    or_fail(serde_json::to_string(value), "write", key, type_name::<T>())
+}
+
+#[track_caller]
+fn or_fail<T>(result: Result<T, impl Display>, verb: &str, key: &[u8], name: &str) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => fail(verb, key, name, &error),
     }
-    serde_json::to_string(value)
-        .unwrap_or_else(|error| fail("write", key, type_name::<T>(), &error))
 }
 
 /// Ends the call. The caller gets the text.
+#[track_caller]
 #[expect(clippy::panic, reason = "a panic ends the call, as `get_as` and `put_as` document")]
 fn fail(verb: &str, key: &[u8], name: &str, why: &dyn Display) -> ! {
     panic!("cannot {verb} {} as {name}: {why}", key.escape_ascii());

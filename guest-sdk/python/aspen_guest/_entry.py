@@ -9,6 +9,7 @@ import importlib
 import json
 import os
 import sys
+import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -39,6 +40,10 @@ _INSPECTED_FRAMES_MAX = 40
 _SDK = os.path.dirname(__file__) + "/"
 _PROJECT = os.path.dirname(os.path.dirname(__file__)) + "/"
 
+# The coroutines that were dropped without running. CPython only warns of them, through this hook.
+_unawaited: list[str] = []
+warnings._warn_unawaited_coroutine = lambda coroutine: _unawaited.append(coroutine.__qualname__)
+
 
 def _export(function: Function, method: Callable[..., Any]) -> Callable[..., Any]:
     def call(*args: Any) -> Any:
@@ -53,6 +58,8 @@ def _export(function: Function, method: Callable[..., Any]) -> Callable[..., Any
                 # componentize-py does not recognize a subclass.
                 refusal = Err(error.value)
             else:
+                if _unawaited:
+                    raise RuntimeError(f"coroutine {_unawaited[0]} was never awaited")
                 function.result.check(result, f"result of {function.name}")
                 return result
             finally:
@@ -119,6 +126,7 @@ def _load() -> type:
                 importlib.import_module(name)
     # Otherwise a full collection during a call spends fuel on every object of the build.
     gc.collect()
+    _unawaited.clear()
     gc.freeze()
     return type("WitWorld", (), exports)
 

@@ -8,7 +8,7 @@ import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
-import { join, posix, resolve } from 'node:path';
+import { join, posix, relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 /**
@@ -62,9 +62,44 @@ function isInstalled() {
   return wanted(read('package.json')) === wanted(locked) && Object.entries(packages).every(isThere);
 }
 
-/** The engine ignores a rejected promise that nobody awaits, so the call would commit. */
+/** Returns true for a source of the project, given relative to its directory. */
+function isOwn(path) {
+  return !/^(aspen-guest|build)\/|(^|\/)node_modules\//.test(path);
+}
+
+/**
+ * Passes the promise of each async function to `aspenTrack` of promises.ts, and keeps the lines:
+ * `async function f() {...}` becomes `function f() {return aspenTrack((async () => {...})())}`.
+ */
+function trackPromises(code, id) {
+  const lang = /\.[cm]?([jt]sx?)$/.exec(id)?.[1];
+  if (!lang || !isOwn(relative('.', id)) || !/\basync\b/.test(code)) return null;
+  const edits = [];
+  const visit = (node, parent) => {
+    if (node?.async && node.body && !node.generator) {
+      const isMethod = parent.type === 'MethodDefinition' || (parent.method && parent.value === node);
+      const from = (isMethod ? parent : node).start;
+      const isBlock = node.body.type === 'BlockStatement';
+      edits.push([from + code.slice(from).search(/\basync\b/), 5, '']);
+      edits.push([node.body.start, 0, `${isBlock ? '{return ' : ''}aspenTrack((async()=>${isBlock ? '' : '('}`]);
+      visit(node.params, node);
+      visit(node.body, node);
+      edits.push([node.body.end, 0, isBlock ? ')())}' : '))())']);
+    } else if (typeof node === 'object' && node !== null) {
+      for (const child of Object.values(node)) visit(child, node.type ? node : parent);
+    }
+  };
+  visit(this.parse(code, { lang }), {});
+  let [result, at] = ['', 0];
+  for (const [start, length, text] of edits.sort(([one], [other]) => one - other)) {
+    result += code.slice(at, start) + text;
+    at = start + length;
+  }
+  return { code: result + code.slice(at), map: null };
+}
+
+/** Refuses a promise that is dropped, or used as a condition: it is always true. */
 function checkPromises(sources) {
-  const isOwn = (path) => !/^(aspen-guest|build)\/|(^|\/)node_modules\//.test(path);
   const own = sources.filter((path) => isOwn(path) && existsSync(path));
   const rules = { 'no-floating-promises': 'error', 'no-misused-promises': 'error' };
   const config = { plugins: ['typescript'], categories: { correctness: 'off' }, rules };
@@ -99,6 +134,7 @@ export { wrapped${index} as ${name} };
     input: 'build/exports.js',
     external: /^aspen:/,
     platform: 'browser',
+    plugins: [{ name: 'track-promises', transform: trackPromises }],
     onLog(level, log, print) {
       print(log.code === 'UNRESOLVED_IMPORT' ? 'error' : level, log);
     },
@@ -120,8 +156,8 @@ function sourceLines(code, map) {
     const file = entry.generatedLine === index ? map.sources.indexOf(entry.originalSource) : -1;
     return file < 0 ? 'zzz0000' : digits(file, 3) + digits(entry.originalLine + 1, 4);
   });
-  const relative = (source) => posix.join('build', source).replace(/^.*\/(?=node_modules\/)/, '');
-  return { files: map.sources.map(relative), lines: lines.join('') };
+  const local = (source) => posix.join('build', source).replace(/^.*\/(?=node_modules\/)/, '');
+  return { files: map.sources.map(local), lines: lines.join('') };
 }
 
 /** Evaluates the bundle in the engine, and returns the path of the resulting component. */

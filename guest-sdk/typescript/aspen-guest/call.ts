@@ -7,7 +7,8 @@ import { log } from 'aspen:function/context@0.1.0';
 
 import { beginCall } from './entry.ts';
 import { inspect } from './globals.ts';
-import { named } from './values.ts';
+import { nextUnobserved, untracked } from './promises.ts';
+import { named, refuse } from './values.ts';
 import { type Signature, type Tagged, type Type, casesOf, checked } from './wit.ts';
 
 /** The source of each line of the bundle: `{ files, lines }`, which build.mjs appends to it. */
@@ -22,27 +23,36 @@ export function wrap(work: (...args: unknown[]) => unknown, signature: Signature
   const { name, params, result } = signature;
   if (typeof work !== 'function') throw new TypeError(`the export for ${name} is not a function`);
   const lifts = params.map(({ ty }) => checked(ty, true));
-  const lower = result === null ? () => undefined : checked(result);
+  const lower = result === null ? noResult : checked(result);
   const cases =
     typeof result === 'object' && result && 'Result' in result ? result.Result : undefined;
   // A function may also return `{ tag: 'err', val }`, unless that could be its `ok` value.
   const mayReturnResult = !hasTag(cases?.[0] ?? null);
-  return async (...args: unknown[]) => {
+  const call = async (args: unknown[]) => {
     beginCall();
     try {
       const lifted = lifts.map((lift, index) => lift(args[index]));
-      if (!cases) return named('result', lower, await work(...lifted));
-      let outcome: Tagged;
+      let outcome: unknown;
       try {
         const val = await work(...lifted);
         const tag = mayReturnResult && (val as Tagged | undefined)?.tag;
-        outcome = tag === 'ok' || tag === 'err' ? (val as Tagged) : { tag: 'ok', val };
+        outcome = !cases || tag === 'ok' || tag === 'err' ? val : { tag: 'ok', val };
       } catch (thrown) {
         // The engine throws this string when it cannot allocate.
-        if (isError(thrown) || thrown === 'out of memory') throw thrown;
+        if (!cases || isError(thrown) || thrown === 'out of memory') throw thrown;
         outcome = { tag: 'err', val: cases[1] === null ? undefined : thrown };
       }
-      return named('result', lower, outcome);
+      const lowered = named('result', lower, outcome);
+      // An `err` commits nothing, so the other promises do not matter then.
+      const commits = !cases || (outcome as Tagged).tag === 'ok';
+      for (let promise; commits && (promise = nextUnobserved()); ) {
+        try {
+          await promise;
+        } catch (cause) {
+          throw new Error(`a promise that nobody awaits was rejected: ${inspect(cause)}`, { cause });
+        }
+      }
+      return lowered;
     } catch (error) {
       report(error);
       // The bindings turn any exception into an `err` without a payload. They trap on a promise
@@ -52,6 +62,12 @@ export function wrap(work: (...args: unknown[]) => unknown, signature: Signature
       throw new Error('the call failed');
     }
   };
+  return (...args: unknown[]) => untracked(call(args));
+}
+
+/** Drops the value of a function without a result, unless it is meant to abort the call. */
+function noResult(value: unknown): void {
+  if ((value as Tagged | undefined)?.tag === 'err') refuse(value, 'the function has no WIT result');
 }
 
 /** Unlike `instanceof`, also true for an Error of the bindings, which run in another realm. */

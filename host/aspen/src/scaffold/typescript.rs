@@ -13,6 +13,7 @@ const SDK: &[(&str, &str)] = &[
     ("index.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/index.ts")),
     ("json.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/json.ts")),
     ("keys.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/keys.ts")),
+    ("promises.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/promises.ts")),
     ("record.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/record.ts")),
     ("store.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/store.ts")),
     ("test.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/test.mjs")),

@@ -111,6 +111,9 @@ class DifferencesTest(unittest.TestCase):
         query = "sqlite3.connect(':memory:').execute('select current_date').fetchone()"
         self.check_faults({query: "^aborted in function"})
 
+    def test_coroutine_that_is_never_awaited_faults(self) -> None:
+        self.check_faults({"async def debit(): pass\ndebit()\n0": "debit was never awaited"})
+
     def test_json_is_no_deeper_than_the_other_sdks_read(self) -> None:
         nested = "store.put_json('k', eval('[' * {0} + ']' * {0}))"
         self.value(nested.format(127))

@@ -21,8 +21,34 @@ try {
   atBuild.uuid = String(error);
 }
 
+/** Async functions of each syntax, which reject an amount above 1. */
+async function debit(amount: number): Promise<number> {
+  if (amount > 1) throw 'insufficient';
+  return amount;
+}
+class Till {
+  readonly fee = 0;
+  static async debit(amount: number) {
+    return debit(amount);
+  }
+  async debit(amount: number) {
+    return (await debit(amount)) + this.fee;
+  }
+}
+const debits = [
+  debit,
+  Till.debit,
+  (amount: number) => new Till().debit(amount),
+  async (amount: number) => ({ amount: await debit(amount) }).amount,
+  {
+    async of(amount: number) {
+      return debit(amount);
+    },
+  }.of,
+];
+
 function run(code: string): unknown {
-  const scope = { Key, context, parts, store, captured, atBuild };
+  const scope = { Key, context, parts, store, captured, atBuild, debits };
   return new Function(...Object.keys(scope), 'code', 'return eval(code)')(
     ...Object.values(scope),
     code,

@@ -167,7 +167,9 @@ test('a result that does not fit its type faults and writes nothing', async () =
     ['asF32', '1e39', /range of f32/],
     ['asList', 'Int32Array.of(1, -1)', /result\[1\] is -1/],
     ['asRow', '({ unitPrice: 1, delta: 2n ** 63n })', /result\.ok\.delta is 9223372036854775808n/],
-    ['asRow', '({ unitPrice: 1, detla: 2n })', /unknown field detla, and lacks delta/],
+    ['asRow', '({ unitPrice: 1, detla: 2n, counts: [], blob: [] })', /unknown field detla, and lacks delta/],
+    ['asRow', `({ tag: 'ok', val: debits[0](1) })`, /an instance of Promise; expected a record/],
+    ['asOutcome', `({ tag: 'ok', value: 1 })`, /unknown field value, and lacks val/],
     ['asRow', `throw 'green'`, /result\.err is a string; expected one of light-red, blue/],
     ['asOutcome', 'null.x', /TypeError/],
     ['asOutcome', 'false', /result\.ok is false/],
@@ -266,8 +268,27 @@ test('async function commits all of its writes or none', async () => {
   assert.equal(shard.scan().length, 0);
   await shard.call('evaluate', `(async () => { ${writes} })()`);
   assert.equal(shard.scan().length, 2);
-  await gives([[`Promise.reject(new Error('nobody awaits this')); 'done'`, 'done']]);
   await faults([['new Promise(() => {})', /aborted/]]);
+});
+
+test('rejected promise that nobody awaits faults', async () => {
+  const ignored = /nobody awaits was rejected: insufficient/;
+  for (const debit of [0, 1, 2, 3, 4].map((index) => `debits[${index}]`)) {
+    await faults([[`const left = ${debit}(2); 'done'`, ignored]]);
+    await gives([
+      [`${debit}(1)`, '1'],
+      [`${debit}(1); 'done'`, 'done'],
+      [`${debit}(2).catch(() => 'caught')`, 'caught'],
+      [`(async () => { try { await ${debit}(2) } catch { return 'caught' } })()`, 'caught'],
+    ]);
+  }
+  await faults([
+    [`[1, 2].map(debits[0]).length`, ignored],
+    [`debits[0](2).then(() => {}); 'done'`, ignored],
+    [`Promise.all([debits[0](2)]); 'done'`, ignored],
+    [`Promise.reject('insufficient'); 'done'`, ignored],
+  ]);
+  await gives([[`Promise.allSettled([1, 2].map(debits[0])).then((all) => all.length)`, '2']]);
 });
 
 test('localeCompare sorts ASCII as Node.js does', async () => {
