@@ -76,7 +76,8 @@ fn out_of_fuel_names_the_running_function_and_its_callers() {
 
 #[test]
 fn abort_without_a_message_names_the_running_function() {
-    let named = r#"(func $abort unreachable) (func $checkout (export "run") (call $abort))"#;
-    let cause = "aborted in function abort, called by checkout";
+    let named = r#"(func $_ZN4shop5abort17h0123456789abcdefE unreachable)
+        (func $checkout (export "run") (call $_ZN4shop5abort17h0123456789abcdefE))"#;
+    let cause = "aborted in function shop::abort, called by checkout";
     check(&plain(named), GuestFault::Unreachable, Some(cause));
 }
