@@ -30,6 +30,8 @@ mod diverge;
 mod fault_kind;
 mod faults;
 mod folders;
+mod operator;
+mod quorum_loss;
 mod invariants;
 mod join;
 mod network;

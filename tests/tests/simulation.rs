@@ -313,7 +313,19 @@ fn conditions(defect: Defect) -> &'static str {
         Defect::ManifestFirst | Defect::ForgetStart | Defect::IgnoreHole | Defect::EndLeases => {
             "--workload restores"
         }
+        Defect::LateCatalog | Defect::TrustChecksums => "--workload restores",
+        Defect::AbortOnRecovery => "--scenario recovery",
+        Defect::GrowBesideSilent => "--scenario replace",
+        Defect::IgnoreRollback => "--scenario rollback",
         _ => "",
+    }
+}
+
+#[test]
+fn simulation_operator_gets_out_of_every_failure() {
+    let simulator = Simulator::build();
+    for scenario in ["replace", "rollback", "recovery"] {
+        simulator.must_pass(&["--scenario", scenario], SCENARIO_SEEDS);
     }
 }
 

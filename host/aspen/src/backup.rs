@@ -6,6 +6,7 @@
 
 mod error;
 mod files;
+mod catalog;
 mod manifest;
 mod part;
 mod hash;
@@ -16,16 +17,18 @@ mod moment;
 mod pace;
 mod make;
 mod follow;
-mod check;
+mod recovered;
 mod merge;
 mod restore;
+mod check;
 
-pub use check::{CheckReport, check};
+pub use check::{CheckReport, check, latest};
 pub use error::{BackupError, moments};
 pub use files::{Files, Keys};
 pub use follow::{FollowEvent, FollowOptions, follow};
 pub use hash::RecordsHash;
-pub use make::{make, make_of};
+pub use make::make;
 pub use manifest::{Manifest, Totals};
 pub use moment::ranges;
+pub use recovered::save_recovered;
 pub use restore::Restorable;

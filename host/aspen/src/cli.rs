@@ -44,8 +44,8 @@ use crate::commands::values::timeout;
 use crate::commands::verify::Verify;
 use crate::commands::{
     access, audit, backup, build, calls, changes, checkup, client_gen, cluster, compile_check,
-    components, dev, doctor, import, keys, leases, logs, metrics, node, quota, rehearse, replay,
-    restore, route, schedules, sign, status, test, top, txn, verify,
+    components, dev, doctor, from_node, import, keys, leases, logs, metrics, node, quota, rehearse,
+    replay, restore, route, schedules, sign, status, test, top, txn, verify,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -266,7 +266,7 @@ impl Cli {
                 backup::new_key(options)
             }
             Command::Backup(Backup { command: Some(BackupCommand::FromNode(options)), .. }) => {
-                backup::from_node(options).await
+                from_node::run(options).await
             }
             Command::Restore(options) => restore::run(options).await,
             Command::Import(options @ Import { data: Some(data), .. }) => {

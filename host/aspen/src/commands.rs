@@ -7,7 +7,6 @@ pub mod values;
 
 pub mod checkup;
 mod compatibility;
-mod diagnosis;
 mod disk_use;
 mod dry_run;
 mod full_disk;
@@ -32,6 +31,7 @@ pub mod compile_check;
 pub mod components;
 pub mod dev;
 pub mod doctor;
+pub mod from_node;
 pub mod import;
 pub mod keys;
 pub mod leases;

@@ -13,6 +13,7 @@
 //! - `client_gen`: typed clients of components
 //! - `reach`, `server`, `member`, `dev`, `join`: nodes in this process
 //! - `metrics`: the figures of nodes as Prometheus reads them
+//! - `health`: the checks of a running cluster
 //! - `backup`: everything of a cluster in a folder, and a new cluster of it
 //! - `commands`: the arguments and the handler of each subcommand
 //! - `cli`: the command line
@@ -60,6 +61,8 @@ pub mod join;
 
 #[cfg(not(madsim))]
 pub mod metrics;
+
+pub mod health;
 
 pub mod backup;
 

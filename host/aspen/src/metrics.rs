@@ -52,6 +52,13 @@ pub fn text_of_backup(time: Timestamp) -> String {
     format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {}\n", time.get() / 1000)
 }
 
+/// Returns the number of problems that each health check has found, in the text format 0.0.4.
+pub fn text_of_checks(checks: impl Iterator<Item = (&'static str, usize)>) -> String {
+    let (name, help) = ("aspen_check_problems", "Problems that a check of `aspen status` finds.");
+    let lines = checks.map(|(check, count)| format!("{name}{{check=\"{check}\"}} {count}\n"));
+    format!("# HELP {name} {help}\n# TYPE {name} gauge\n{}", lines.collect::<String>())
+}
+
 /// Replaces a file that the textfile collector reads, whole: the collector may look at any time.
 pub fn replace_file(path: &Path, text: &str) -> std::io::Result<()> {
     // The collector reads names that end in `.prom`.

@@ -163,8 +163,7 @@ impl BoundServer {
         let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
         let clock = Clock::system();
         let is_moved = identity != known;
-        let config =
-            NodeConfig { identity: identity.clone(), is_alone: false, states: path, timing, clock };
+        let config = NodeConfig { identity: identity.clone(), states: path, timing, clock };
         let node = ShardedRaftNode::start(config, log, transport.clone(), functions).await?;
         let joined_at = known.peers.iter().find(|peer| peer.id == address.id).copied();
         let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };

@@ -63,7 +63,8 @@ struct Inner {
     link: Link,
     router: ShardRouter,
     cluster: u128,
-    sessions: Mutex<BTreeMap<ShardId, Arc<Session>>>,
+    /// A lock for each shard, so that no shard waits while the session of another one opens.
+    sessions: BTreeMap<ShardId, Mutex<Option<Arc<Session>>>>,
     /// The socket that this client owns, to be closed with it.
     socket: Option<Arc<IrohTransport>>,
 }
@@ -118,7 +119,8 @@ impl Client {
         let info = link.find_cluster().await.context(RequestSnafu)?;
         let router = ShardRouter::new(info.shards).ok().context(ProtocolSnafu);
         let router = router.context(RequestSnafu)?;
-        let sessions = Mutex::new(BTreeMap::new());
+        let shards = router.all().chain([ShardId::SYSTEM]);
+        let sessions = shards.map(|shard| (shard, Mutex::new(None))).collect();
         Ok(Client {
             inner: Arc::new(Inner { link, router, cluster: info.cluster, sessions, socket }),
         })

@@ -25,6 +25,7 @@
 //! ```
 
 mod paused;
+mod progress;
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ use aspen_core::protocol::{TokenError, WatchToken};
 use aspen_core::transaction::OperationResult;
 use snafu::{OptionExt, ensure};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::arguments::{to_key, to_name};
 use crate::client::Client;
@@ -47,6 +48,7 @@ use crate::watch::{Watch, WatchFrom, WatchOptions};
 use crate::writes::Commit;
 
 pub use paused::PausedConsumer;
+pub use progress::ConsumerProgress;
 
 /// The beginning of the keys of all consumers.
 const TAG: &str = "{consumer/";
@@ -91,6 +93,8 @@ struct Turn {
     version: Version,
     /// The place that the cursor has.
     place: WatchToken,
+    /// When the cursor last moved.
+    moved: Instant,
     told: PendingChanges,
     kept_alive: JoinHandle<()>,
 }
@@ -146,14 +150,23 @@ impl Consumer {
                 turn.watch = watch(&self.client, &self.range, &self.options, from).await?;
                 turn.told = PendingChanges::Done;
             }
-            match timeout(QUIET, turn.watch.next()).await {
-                Ok(set) => {
-                    if let Some(set) = without_consumers(set?) {
+            // Counted from the last move, so that neither a cancelled call nor the commits of other
+            // consumers restart the wait.
+            let is_idle = turn.told == PendingChanges::Done;
+            let quiet = if is_idle { QUIET.saturating_sub(turn.moved.elapsed()) } else { QUIET };
+            match timeout(quiet, turn.watch.next()).await {
+                Ok(Ok(set)) => {
+                    if let Some(set) = without_consumers(set) {
                         turn.told = PendingChanges::Open;
                         return Ok(set);
                     }
                 }
-                Err(_) if turn.told == PendingChanges::Done => {
+                Ok(Err(error)) => {
+                    // The next call reads the cursor again, which an operator may have removed.
+                    self.turn.take_if(|_| matches!(error, RequestError::Compacted { .. }));
+                    return Err(error.into());
+                }
+                Err(_) if is_idle => {
                     self.commit(self.client.transaction()).await?;
                 }
                 Err(_) => {}
@@ -187,8 +200,8 @@ impl Consumer {
         let outcome = effects.commit().await?;
         match &outcome {
             TransactionOutcome::Committed(commit) => {
-                (turn.version, turn.place, turn.told) =
-                    (last_version(commit)?, place, PendingChanges::Done);
+                (turn.version, turn.place) = (last_version(commit)?, place);
+                (turn.moved, turn.told) = (Instant::now(), PendingChanges::Done);
             }
             TransactionOutcome::Conflict { keys, .. } => {
                 let is_taken = keys.iter().any(|conflict| conflict.key == self.cursor);
@@ -255,6 +268,7 @@ impl Consumer {
                     watch,
                     version,
                     place,
+                    moved: Instant::now(),
                     told: PendingChanges::Done,
                     kept_alive,
                 }));

@@ -100,7 +100,7 @@ pub use client::{Client, Options};
 pub use cluster::{
     Profiles, QuotaUsage, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,
 };
-pub use consumer::{Consumer, ConsumerOptions, PausedConsumer};
+pub use consumer::{Consumer, ConsumerOptions, ConsumerProgress, PausedConsumer};
 pub use error::{
     CallError, ConnectError, ConsumerError, Invalid, RequestError, TransactionError, WriteError,
     text_of,

@@ -258,13 +258,16 @@ impl Link {
         let end = Instant::now() + self.limit.max(attempt);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let (mut repeated, mut before) = (false, None::<Reason>);
-        let mut denied = BTreeSet::new();
+        let (mut denied, mut tried) = (BTreeSet::new(), vec![]);
         loop {
             ensure!(!self.is_closed.load(Ordering::Relaxed), ClosedSnafu);
             for node in self.transport.left() {
                 self.table().note_left(&node);
             }
-            let node = self.table().node_for(target);
+            let node = match target {
+                Target::Replica(_) => self.table().next_untried(target, &mut tried),
+                Target::AnyNode | Target::Leader(_) => self.table().node_for(target),
+            };
             let left = end.saturating_duration_since(Instant::now());
             let (body, deadline, sent) = (body(), left.min(attempt), Instant::now());
             let result = match target {

@@ -12,10 +12,12 @@ mod audit;
 mod grant;
 mod list;
 mod permission;
+mod policy;
 mod signature;
 
 pub use audit::{AUDIT_PREFIX, AuditEvent, AuditKind, is_audit_range};
 pub use grant::Grant;
 pub use list::{ACCESS_KEY, AccessChange, AccessError, AccessEvent, AccessList, Principal};
 pub use permission::{Permission, PermissionError};
+pub use policy::Policy;
 pub use signature::Signature;

@@ -40,7 +40,7 @@ use crate::ids::{ProfileId, ShardId};
 use crate::placement::ShardRouter;
 use crate::protocol::{Command, Entry, Outcome};
 use crate::refusal::Refusal;
-use crate::state::{Header, RequestStatus, Resident, Retention, State};
+use crate::state::{CatalogItem, Header, RequestStatus, Resident, Retention, State};
 use crate::transaction::{ConflictError, Read, check_read_set};
 use crate::view::{HostError, View};
 
@@ -74,6 +74,7 @@ pub fn apply<S: State>(
     resident.sessions.expire(header.clock);
     resident.locks.expire(header.clock);
     resident.change_log.forget(header.clock);
+    resident.catalog_log.expire(resident.change_log.status().retention, header.clock);
     expire_leases(state, shard, header.clock)?;
     uploads::expire(state, header.clock)?;
 
@@ -202,6 +203,7 @@ fn switch_profile<S: State>(
 
 fn retain<S: State>(state: &mut S, context: &Context, retention: Retention) -> Outcome {
     let revision = state.header().revision;
+    state.log_catalog(CatalogItem::Retention(state.resident().change_log.status().retention));
     state.resident_mut().change_log.retain(retention, revision, context.time);
     Outcome::Retained
 }

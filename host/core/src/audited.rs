@@ -34,7 +34,7 @@ fn of_request(request: &Request) -> Option<String> {
         Request::Place(PlacementChange::AddNode { address }) | Request::Join { address, .. } => {
             format!("node {address} joins")
         }
-        Request::Place(PlacementChange::RemoveNode { node }) => format!("node {node} removed"),
+        Request::Place(PlacementChange::RemoveNode { node, .. }) => format!("node {node} removed"),
         Request::Place(PlacementChange::Move { shard, to, .. }) => format!("{shard} moves to {to}"),
         Request::Place(PlacementChange::Rebalance) => "replicas rebalanced".into(),
         Request::SetBudget { prefix, units: Some(units) } => {

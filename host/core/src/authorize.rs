@@ -41,7 +41,10 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         Request::ChangeLog { .. } => {
             either(grant.must(Permission::Observe), grant.must(Permission::Backup))
         }
-        Request::Leases { .. } | Request::Component { .. } => grant.must(Permission::Backup),
+        Request::Leases { .. }
+        | Request::Component { .. }
+        | Request::CatalogLog { .. }
+        | Request::Policy => grant.must(Permission::Backup),
         Request::Schedules { .. } => either(grant.deploy_any(), grant.must(Permission::Backup)),
         Request::Place(PlacementChange::AddNode { address }) | Request::Join { address, .. } => {
             let key = key_of(address).map(|key| Pattern::of_name(&key.to_ascii_lowercase()));

@@ -95,10 +95,20 @@ pub enum Defect {
     GuessedRevision,
     /// The time of a cross-shard call does not rise to the time of the records that it reads.
     EarlyCallTime,
+    /// Quorum-loss recovery rolls back prepares whose transaction has committed.
+    AbortOnRecovery,
+    /// A group gets one more voter while one of its voters is silent.
+    GrowBesideSilent,
+    /// A leader does not repair a follower whose log went backwards.
+    IgnoreRollback,
+    /// A restore takes schedules and quotas from the end of a segment.
+    LateCatalog,
+    /// A backup counts as good if the files that it has match their checksums.
+    TrustChecksums,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 43] = [
+    pub const ALL: [Defect; 48] = [
         Defect::AckBeforeSync,
         Defect::ApplyBeforeCommit,
         Defect::SkipReadValidation,
@@ -142,6 +152,11 @@ impl Defect {
         Defect::MixedPack,
         Defect::GuessedRevision,
         Defect::EarlyCallTime,
+        Defect::AbortOnRecovery,
+        Defect::GrowBesideSilent,
+        Defect::IgnoreRollback,
+        Defect::LateCatalog,
+        Defect::TrustChecksums,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -190,6 +205,11 @@ impl Defect {
             Defect::MixedPack => "mixed-pack",
             Defect::GuessedRevision => "guessed-revision",
             Defect::EarlyCallTime => "early-call-time",
+            Defect::AbortOnRecovery => "abort-on-recovery",
+            Defect::GrowBesideSilent => "grow-beside-silent",
+            Defect::IgnoreRollback => "ignore-rollback",
+            Defect::LateCatalog => "late-catalog",
+            Defect::TrustChecksums => "trust-checksums",
         }
     }
 }

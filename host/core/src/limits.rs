@@ -208,6 +208,10 @@ pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 /// The change log is forgotten in one of this many parts of its retention: so it may have that much more.
 pub const CHANGE_LOG_PARTS: u64 = 256;
 
+/// The encoded changes in a shard's catalog log, which one response returns. A run of a schedule
+/// takes about 200 bytes, so this holds an hour of a schedule that runs every second.
+pub const CATALOG_LOG_BYTES_MAX: usize = 1 << 20;
+
 /// Largest encoded log entry: a transaction or a component, with its frame.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 

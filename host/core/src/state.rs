@@ -9,11 +9,13 @@ mod schedule;
 mod upload;
 mod change_log;
 mod quota;
+mod catalog_log;
 mod resident;
 mod shard;
 mod model;
 mod hash;
 
+pub use catalog_log::{CatalogChange, CatalogItem, CatalogLog};
 pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
 pub use lease::{LeaseChanges, LeaseImage, Leases};

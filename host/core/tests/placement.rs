@@ -44,6 +44,22 @@ fn spread(counts: &BTreeMap<NodeId, usize>) -> usize {
 }
 
 #[test]
+fn removal_that_lowers_the_fault_tolerance_needs_force() {
+    let node = |id| (NodeId::new(id), format!("{}@127.0.0.1:{id}", format!("{id:02}").repeat(32)));
+    let mut placement = Placement::initial((1..=5).map(node), 4, 3).unwrap();
+    let alive = (1..=4).map(NodeId::new).collect();
+    let remove = |node, force| PlacementChange::RemoveNode { node: NodeId::new(node), force };
+    let refused = placement.change(&remove(1, false), &alive).unwrap_err().to_string();
+    assert!(refused.starts_with("n1 is healthy and n5 does not answer"), "{refused}");
+    placement.clone().change(&remove(5, false), &alive).unwrap();
+    placement.change(&remove(1, true), &alive).unwrap();
+
+    let mut three = Placement::initial((1..=3).map(node), 4, 3).unwrap();
+    let refused = three.change(&remove(1, false), &alive).unwrap_err().to_string();
+    assert!(refused.contains("only 2 of its replicas"), "{refused}");
+}
+
+#[test]
 fn founding_spreads_replicas_evenly() {
     for (nodes, factor) in [(1, 1), (1, 3), (2, 3), (3, 3), (4, 3), (5, 3), (5, 5), (7, 3), (16, 5)]
     {
@@ -110,7 +126,7 @@ fn join_that_was_interrupted_may_go_on_at_another_address() {
 fn ids_never_come_again() {
     let mut placement = cluster(3, 8, 3);
     let alive = all(&placement);
-    placement.change(&PlacementChange::RemoveNode { node: id(3) }, &alive).unwrap();
+    placement.change(&PlacementChange::RemoveNode { node: id(3), force: true }, &alive).unwrap();
     let same_key = PlacementChange::AddNode { address: address(3) };
     let leaving = placement.change(&same_key, &alive).unwrap_err();
     assert_eq!(leaving, PlacementError::KnownKey { node: id(3), address: address(3) });
@@ -136,7 +152,7 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
         (to(s0, Some(5), 4), "s0 has no replica on n5"),
         (to(s9, None, 4), "shard s9"),
         (to(s0, None, 7), "node n7"),
-        (PlacementChange::RemoveNode { node: id(9) }, "node n9"),
+        (PlacementChange::RemoveNode { node: id(9), force: true }, "node n9"),
         (add("nonsense"), "\"nonsense\" is no node address (hex@host:port)"),
         (add(&elsewhere), &format!("that key is node n2 at {}; remove it first", address(2))),
     ] {
@@ -154,13 +170,14 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
 fn removal_without_majority_is_refused_with_its_reason() {
     let mut placement = cluster(3, 8, 3);
     let alive = BTreeSet::from([id(2), id(3)]);
-    let refused = placement.change(&PlacementChange::RemoveNode { node: id(2) }, &alive);
+    let refused =
+        placement.change(&PlacementChange::RemoveNode { node: id(2), force: true }, &alive);
     let text = "without n2 only 1 of 2 replicas of s0 would answer: no majority";
     assert_eq!(refused.unwrap_err().to_string(), text);
     // The one that is gone can be removed.
-    placement.change(&PlacementChange::RemoveNode { node: id(1) }, &alive).unwrap();
+    placement.change(&PlacementChange::RemoveNode { node: id(1), force: true }, &alive).unwrap();
     let mut one = cluster(1, 8, 1);
-    let refused = one.change(&PlacementChange::RemoveNode { node: id(1) }, &all(&one));
+    let refused = one.change(&PlacementChange::RemoveNode { node: id(1), force: true }, &all(&one));
     assert_eq!(refused, Err(PlacementError::OnlyNode { node: id(1) }));
 }
 
@@ -208,7 +225,7 @@ fn rebalance_gives_back_a_replica_that_no_node_could_take() {
     let add = PlacementChange::AddNode { address: address(4) };
     placement.change(&add, &all(&placement)).unwrap();
     let alive: BTreeSet<NodeId> = (1..=3).map(id).collect();
-    placement.change(&PlacementChange::RemoveNode { node: id(3) }, &alive).unwrap();
+    placement.change(&PlacementChange::RemoveNode { node: id(3), force: true }, &alive).unwrap();
     arrive(&mut placement);
     assert!(placement.shards.iter().all(|shard| shard.now == [id(1), id(2)]));
     let everybody = all(&placement);
@@ -246,7 +263,7 @@ proptest! {
                     added.is_ok()
                 }
                 Step::Remove(node) => {
-                    placement.change(&PlacementChange::RemoveNode { node: id(node) }, &alive).is_ok()
+                    placement.change(&PlacementChange::RemoveNode { node: id(node), force: true }, &alive).is_ok()
                 }
                 Step::Move(shard, to) => {
                     let shard = ShardId::new(shard);

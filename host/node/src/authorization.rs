@@ -23,7 +23,8 @@ mod mark;
 mod signatures;
 mod stamp;
 
-pub use change::{change, list};
+pub use budgets::BUDGETS_KEY;
+pub use change::{change, list, policy};
 pub use check::{allowed, is_about_node, is_current, lasts, try_to_renew};
 pub use copy::{begin, follow, is_settled};
 pub use leases::check_leases;

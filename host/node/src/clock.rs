@@ -96,6 +96,11 @@ pub struct ShardClock {
 }
 
 impl ShardClock {
+    /// Returns the milliseconds by which an entry time is ahead of the node's clock.
+    pub fn ahead_ms(&self, time: Timestamp) -> u64 {
+        time.get().saturating_sub(self.node.now_ms())
+    }
+
     /// Makes the clock of a replica.
     pub fn new(node: Arc<NodeClock>) -> ShardClock {
         ShardClock { node, seen: Mutex::default() }

@@ -66,8 +66,6 @@ impl Default for Timing {
 pub struct NodeConfig {
     /// The node's identity, from its folder.
     pub identity: Identity,
-    /// True for a copy of a node whose others are lost: see [`crate::open_survivor`].
-    pub is_alone: bool,
     /// Folder of the shards' states.
     pub states: PathBuf,
     pub timing: Timing,
@@ -140,6 +138,8 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         // A leader that reaches no majority falls silent for as long as its last promise and an
         // election take: a voter that hears it, and a majority besides, can then elect another.
         quorum_loss_probe_interval: (!is_planted(Defect::HoldVoters)).then_some(4 * election),
+        // Raft sees such a conflict only after the follower has stopped voting: `peer/raft_network.rs`.
+        allow_log_reversion: Some(true),
         ..Config::default()
     };
     config.validate().boxed().context(RaftSnafu { what: "the timing makes no sense" })

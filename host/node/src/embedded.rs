@@ -16,11 +16,10 @@ use aspen_net::PeerAddr;
 use snafu::{ResultExt, ensure};
 
 use crate::config::{Clock, NodeConfig, Timing};
-use crate::error::{EngineSnafu, NodeError, NotReadySnafu, RaftSnafu, ShardsSnafu};
+use crate::error::{EngineSnafu, NodeError, NotReadySnafu, ShardsSnafu};
 use crate::folder::{Folder, Identity};
 use crate::local::NoNetwork;
 use crate::node::ShardedRaftNode;
-use crate::placement;
 
 /// A node inside this program. Close it before the program ends; acknowledged writes are safe
 /// without that.
@@ -49,11 +48,11 @@ pub async fn open_sharded(path: impl AsRef<Path>, shards: u16) -> Result<Embedde
         identity.clients.push(id);
         folder.create(&identity)?;
     }
-    start(folder, false).await
+    start(folder).await
 }
 
 /// Starts the node of a folder without a network.
-pub(crate) async fn start(folder: Folder, is_alone: bool) -> Result<Embedded, NodeError> {
+async fn start(folder: Folder) -> Result<Embedded, NodeError> {
     let identity = folder.identity()?;
     let (address, node_id) = (identity.address, identity.node);
     let log = folder.open_log()?;
@@ -64,15 +63,9 @@ pub(crate) async fn start(folder: Folder, is_alone: bool) -> Result<Embedded, No
     let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
     let timing = Timing::default();
     let states = folder.path().to_path_buf();
-    let config = NodeConfig { identity, is_alone, states, timing, clock: Clock::system() };
+    let config = NodeConfig { identity, states, timing, clock: Clock::system() };
     let node = ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address)), functions).await?;
     let begun = async {
-        if is_alone {
-            let forgotten = placement::forget_others(node.context())
-                .await
-                .map_err(|error| std::io::Error::other(error.to_string()));
-            forgotten.boxed().context(RaftSnafu { what: "the other nodes stay in the map" })?;
-        }
         node.initialize(&[(node_id, address)]).await?;
         node.founded().await;
         node.client().await.context(NotReadySnafu)

@@ -26,7 +26,7 @@ pub enum FolderError {
     #[snafu(display("{} is no folder", path.display()))]
     NoFolder { path: PathBuf },
     /// The folder holds no node.
-    #[snafu(display("{} holds no Aspen node; create one with `aspen node --data {} --init`", path.display(), path.display()))]
+    #[snafu(display("{} holds no Aspen node; create one with `aspen node --data {} --init`, or replace a member that has lost its data with `--join TICKET --replace ID`", path.display(), path.display()))]
     Empty { path: PathBuf },
     /// The folder holds a node already.
     #[snafu(display("{} holds an Aspen node already", path.display()))]
@@ -81,12 +81,9 @@ pub enum NodeError {
     /// A cluster cannot have that number of shards.
     #[snafu(display("a cluster has 1 to 256 shards, not {shards}"))]
     Shards { shards: u16 },
-    /// The folder of a node does not have everything.
-    #[snafu(display(
-        "the node has no whole replica of {}: take the folder of a node that has, or a backup",
-        missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-    ))]
-    MissingShards { missing: Vec<aspen_core::ids::ShardId> },
+    /// Data directories cannot be recovered together.
+    #[snafu(display("cannot recover from these directories: {reason}"))]
+    Sources { reason: String },
     /// The embedded store did not become ready.
     #[snafu(display("the store does not answer"))]
     NotReady { source: aspen_client::ConnectError },

@@ -29,7 +29,7 @@
 //! - `periodic`: heartbeats, leader balancing, due entries, digest checks, rates, clocks, bounds on the logs
 //! - `node`: starting and stopping a node
 //! - `local`, `embedded`: a client in the node's process, and a store inside one program
-//! - `survivor`: the data of a node whose cluster is lost
+//! - `recovery`: the state of a cluster that has lost its quorum
 //! - `examination`: the check of a stopped node's folder
 //! - `replay`: one entry of a stopped node's log, run once more
 //!
@@ -83,7 +83,7 @@ mod node;
 mod local;
 
 mod embedded;
-mod survivor;
+mod recovery;
 mod examination;
 mod replay;
 
@@ -99,6 +99,8 @@ pub use folder::{Folder, Identity, replace as replace_file, secret_file};
 pub use node::{NodeHandler, ShardedRaftNode};
 pub use peer::PlacementMap;
 pub use placement::{WAITS_FOR_SNAPSHOT, is_running};
+pub use recovery::{
+    DoubtKind, DoubtfulTransaction, LogEnd, Recovered, RecoveredShard, RecoverySource, recover,
+};
 pub use replay::{ReplayError, ReplayReport, replay};
 pub use replica::HeldResources;
-pub use survivor::{LogEnd, copy_survivor, log_ends, open_survivor};

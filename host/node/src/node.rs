@@ -72,7 +72,7 @@ impl ShardedRaftNode {
         transport: Arc<dyn Transport>,
         functions: Arc<WasmFunctions>,
     ) -> Result<Arc<ShardedRaftNode>, NodeError> {
-        let NodeConfig { identity, is_alone, states, timing, clock } = config;
+        let NodeConfig { identity, states, timing, clock } = config;
         let shards = identity.shards;
         let router = ShardRouter::new(shards).ok();
         let Some(router) = router else { return ShardsSnafu { shards }.fail() };
@@ -82,7 +82,6 @@ impl ShardedRaftNode {
         let transport = Arc::new(MemberTransport { wire: transport, access });
         let opener = ReplicaOpener {
             identity,
-            is_alone,
             router,
             states,
             log,

@@ -21,4 +21,5 @@ pub use compile_message::{CompileReply, ComponentSource};
 pub use leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
 pub use message::{ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage, ReadIndex};
 pub use placement_map::PlacementMap;
+pub use raft_network::RaftNetwork;
 pub use snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};

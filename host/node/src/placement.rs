@@ -21,7 +21,7 @@ pub use address::{is_running, tell_address};
 pub use change::{change, check_invitation};
 pub use founding::{create_group, found_map, is_served};
 pub use host::{host, open_replica};
-pub use map::{follow, forget_others, look_at_map};
+pub use map::{follow, look_at_map};
 pub use members::learn;
 pub use reconcile::carry_out;
 pub use recover::WAITS_FOR_SNAPSHOT;

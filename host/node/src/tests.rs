@@ -65,7 +65,7 @@ async fn cut_off_node(folder: &Path) -> Arc<ShardedRaftNode> {
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
     let log = aspen_store::Log::open(folder.join("log.redb"), identity.store()).unwrap();
     let (states, timing, clock) = (folder.into(), Timing::default(), Clock::system());
-    let config = NodeConfig { identity, is_alone: false, states, timing, clock };
+    let config = NodeConfig { identity, states, timing, clock };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address("07"))), functions)
         .await
@@ -97,25 +97,21 @@ async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_of_a_leader_warns_of_a_clock_that_is_an_hour_off() {
+async fn status_reports_a_clock_that_is_an_hour_off() {
     let folder = tempfile::tempdir().unwrap();
     let store = crate::open(folder.path()).await.unwrap();
     let (client, clock) = (store.client(), store.node().context().clock());
     client.put("k", "v").await.unwrap();
-    let warning = async || client.status().await.remove(0).1.unwrap().shards.remove(0).warning;
-    assert_eq!(warning().await, None);
-    for (peers_ahead_ms, side) in [(-3_600_000, "ahead"), (3_600_000, "behind")] {
-        let mut warned = None;
+    let ahead_ms = async || client.status().await.remove(0).1.unwrap().clock_ahead_ms;
+    assert_eq!(ahead_ms().await, 0);
+    for peers_ahead_ms in [-3_600_000, 3_600_000] {
+        let mut reported = None;
         // The node's own comparison, which finds no peers, may come in between.
         for _ in 0..3 {
             clock.compare(&[clock.machine_ms().saturating_add_signed(peers_ahead_ms); 2], 3);
-            warned = warned.or(warning().await);
+            reported = reported.or(Some(ahead_ms().await).filter(|ms| *ms != 0));
         }
-        let warned = warned.unwrap();
-        let told = warned.strip_prefix("the clock of n1 is ").and_then(|it| it.split_once(" s "));
-        let (seconds, rest) = told.expect(&warned);
-        assert!(seconds.parse::<u64>().unwrap().abs_diff(3_600) < 600, "{warned}");
-        assert_eq!(rest, format!("{side} of most nodes: set it, for instance by NTP"));
+        assert!(reported.unwrap().abs_diff(-peers_ahead_ms) < 600_000, "{reported:?}");
     }
     store.close().await;
 }

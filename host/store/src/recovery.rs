@@ -10,5 +10,5 @@ mod recover;
 
 pub use divergence::{Divergence, mark, recorded_divergence};
 pub use examine::{ReplicaFiles, examine};
-pub use install::{begin_anew, install};
+pub use install::{OpenState, begin_anew, install};
 pub use recover::{mark_closed, recover};

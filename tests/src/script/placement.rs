@@ -39,7 +39,7 @@ impl Cluster {
                 let address = rest.parse().map_or_else(|_| rest.to_string(), address);
                 PlacementChange::AddNode { address }
             }
-            "remove-node" => PlacementChange::RemoveNode { node: node(rest) },
+            "remove-node" => PlacementChange::RemoveNode { node: node(rest), force: true },
             "move" => move_of(rest),
             _ => PlacementChange::Rebalance,
         };

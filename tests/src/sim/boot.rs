@@ -67,7 +67,7 @@ impl Boot {
         let [file, journal] = self.disk.attach();
         let log = Log::with_backend(file, journal, identity.store()).map_err(text)?;
         let (states, clock) = (self.states.clone(), self.clock.clone());
-        let config = NodeConfig { identity, is_alone: false, states, timing: self.timing, clock };
+        let config = NodeConfig { identity, states, timing: self.timing, clock };
         let sockets: Arc<dyn Transport> = transport.clone();
         let node =
             ShardedRaftNode::start(config, log.clone(), sockets, functions).await.map_err(text)?;

@@ -363,6 +363,7 @@ impl SimCluster {
             fs::remove_dir_all(&machine.states).expect("the folder can be deleted");
         }
         sim_files::lose_all(&machine.states).expect("the copies can be deleted");
+        lock(&self.watch).forget_terms(node);
         *lock(&machine.seat) = Some(identity);
     }
 
@@ -378,6 +379,15 @@ impl SimCluster {
         sim_files::copy_folder(&original.states, &copy.states).expect("files can be copied");
         *lock(&copy.seat) = lock(&original.seat).clone();
         self.set_port(to, socket_of(&node_address(to)).port());
+    }
+
+    /// Returns a copy of the log of a machine that is down, with its states.
+    pub fn recovery_source(&self, number: u8) -> aspen_node::RecoverySource {
+        let Machine { disk, seat, states, .. } = &self.machines[&number];
+        let identity = lock(seat).clone().expect("the machine has a node");
+        let [file, journal] = disk.duplicate().attach();
+        let log = aspen_store::Log::with_backend(file, journal, identity.store());
+        aspen_node::RecoverySource::new(identity, log.expect("the log opens"), states.clone())
     }
 
     /// Lets a machine's node listen at `port` from its next start on, and returns the address.

@@ -142,6 +142,13 @@ impl SimDisk {
         }
     }
 
+    /// Returns another disk with the bytes that a reader sees of this one.
+    pub fn duplicate(&self) -> SimDisk {
+        let copy = SimDisk::new(self.capacity);
+        copy.copy_from(self);
+        copy
+    }
+
     /// Sets the durable bytes to those that are left after the failure; returns the sectors kept and lost.
     pub fn settle(&self) -> (u32, u32) {
         let [log, journal] = self.image().files.each_mut().map(File::settle);

@@ -60,6 +60,11 @@ impl Watch {
         }
     }
 
+    /// See [`terms::Terms::forget`].
+    pub fn forget_terms(&mut self, node: NodeId) {
+        self.terms.forget(node);
+    }
+
     /// See [`replicas::Replicas::parted`].
     pub fn parted(&self, shard: ShardId) -> (LogIndex, Option<LogIndex>) {
         self.replicas.parted(shard)

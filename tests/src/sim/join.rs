@@ -36,7 +36,7 @@ pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Tra
 
 /// Removes a node from the cluster, unless it is out already.
 pub async fn remove(client: &Client, node: NodeId) {
-    until_done("removing a node", || client.remove_node(node), is_gone).await;
+    until_done("removing a node", || client.force_remove_node(node), is_gone).await;
     let is_out = move |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
     until_settled("a removed node", client, is_out).await;
 }

@@ -158,6 +158,14 @@ impl Plan {
             Scenario::Removal => self.work = Duration::from_secs(60),
             // A copy asks for its original once. QUIC repeats a lost packet; the simulated network does not.
             Scenario::Folders => (self.loss, self.work) = (0.0, Duration::from_secs(40)),
+            Scenario::Replace | Scenario::Rollback => {
+                (self.nodes, self.shards) = (3, self.shards.min(3));
+                (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(15));
+            }
+            Scenario::Recovery => {
+                (self.nodes, self.shards) = ([5, 7][(self.seed % 2) as usize], 4);
+                (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(3));
+            }
             Scenario::Comeback => {
                 (self.nodes, self.shards, self.work) = (5, 5, Duration::from_secs(20));
             }

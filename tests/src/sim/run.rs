@@ -17,7 +17,9 @@ use super::diverge::diverge;
 use super::faults::Attack;
 use super::folders::mishandle_folders;
 use super::invariants::{leaks, liveness, replicas};
+use super::operator::{lose_the_replacement, roll_back};
 use super::plan::Plan;
+use super::quorum_loss::lose_quorum;
 use super::removal::remove_while_cut_off;
 use super::scenario::Scenario;
 use super::shapes::cut_in_every_shape;
@@ -39,8 +41,14 @@ pub async fn run(
     trace.event(format_args!("{plan:?}"));
     let cluster = SimCluster::start(&plan, &folder.join("states"), &folder.join("synced"), &trace);
     // A change of the placement map waits 2 s for a node that is cut off.
-    let attempt =
-        if matches!(plan.scenario, Some(Scenario::Comeback | Scenario::Folders)) { 5 } else { 1 };
+    let attempt = if matches!(
+        plan.scenario,
+        Some(Scenario::Comeback | Scenario::Folders | Scenario::Replace)
+    ) {
+        5
+    } else {
+        1
+    };
     let client = lend_client(&cluster, Duration::from_secs(attempt)).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);
     for workload in &plan.workloads {
@@ -60,6 +68,9 @@ pub async fn run(
         Some(Scenario::Removal) => remove_while_cut_off(&cluster, &client, &trace).await,
         Some(Scenario::Comeback) => come_back_empty(&cluster, &client, &trace).await,
         Some(Scenario::Folders) => mishandle_folders(&cluster, &client, &trace).await,
+        Some(Scenario::Replace) => lose_the_replacement(&cluster, &client, &trace).await,
+        Some(Scenario::Rollback) => roll_back(&cluster, &client, &trace).await,
+        Some(Scenario::Recovery) => lose_quorum(&cluster, &trace).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {

@@ -14,16 +14,25 @@ pub enum Scenario {
     Removal,
     /// Copied, removed and half-lost folders start again, and nodes change their addresses.
     Folders,
+    /// A node is lost, and its replacement is lost in the middle of the change.
+    Replace,
+    /// A node is restored from an older copy of its directory.
+    Rollback,
+    /// All of five or seven nodes stop, and the data is recovered from some of their disks.
+    Recovery,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 6] = [
+    pub const ALL: [Scenario; 9] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
         Scenario::Comeback,
         Scenario::Removal,
         Scenario::Folders,
+        Scenario::Replace,
+        Scenario::Rollback,
+        Scenario::Recovery,
     ];
 }

@@ -290,7 +290,7 @@ async fn cluster_past_is_refused_where_values_are_not_kept_or_too_many() {
         at = Some(At::Revision(client.put(key, vec![7; 1 << 20]).await.unwrap().revision));
     }
     // One transaction removes both.
-    client.delete_range(KeyRange::prefix("two/"), |_| {}).await.unwrap();
+    client.transaction().delete("two/a").delete("two/b").commit().await.unwrap();
     for key in many {
         client.delete(key).await.unwrap();
     }

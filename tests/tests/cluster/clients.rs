@@ -134,6 +134,8 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Notes { shard, after: LogIndex::new(0), of: None },
         Request::Statistics { shard },
         Request::Schedules { shard },
+        Request::CatalogLog { shard, after: Default::default() },
+        Request::Policy,
         Request::SwitchProfile { shard, profile: ProfileId::FIRST },
         Request::Rehearse { shard, revision: Revision::new(1), component },
         Request::Lease { shard, lease: LeaseId::new(1) },

@@ -410,7 +410,7 @@ async fn cluster_node_that_was_away_follows_a_leader_that_joined_meanwhile() {
     join::wait_for_replicas(&ticket, joined.node().id()).await.unwrap();
     cluster.servers.push(Some(joined));
     // Of the two that are left, one hands the lead over to the other when it stops.
-    client.remove_node(NodeId::new(1)).await.unwrap();
+    client.force_remove_node(NodeId::new(1)).await.unwrap();
     let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&NodeId::new(1));
     client.settle(is_gone).await.unwrap();
     cluster.stop_node(0).await;

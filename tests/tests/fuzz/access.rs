@@ -1,8 +1,9 @@
 //! Requests and answers about the access list, for `codec.rs`.
 
 use aspen_core::access::{AccessChange, AccessList, AuditKind, Signature};
-use aspen_core::ids::{Caller, ComponentHash, Name, NodeId};
+use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Timestamp};
 use aspen_core::protocol::{ClientUsage, ErrorReply, Request, Response};
+use aspen_core::state::{CatalogChange, CatalogItem};
 
 pub fn requests() -> Vec<Request> {
     let role = Name::new("r").unwrap();
@@ -20,6 +21,8 @@ pub fn requests() -> Vec<Request> {
         .map(Request::ChangeAccess)
         .chain([
             Request::Access,
+            Request::Policy,
+            Request::CatalogLog { shard: Default::default(), after: Timestamp::new(300) },
             Request::Usage,
             sign,
             Request::Audit { kind: AuditKind::Denial, after: 300 },
@@ -31,6 +34,11 @@ pub fn responses() -> Vec<Response> {
     let key = Caller::new([7; 32]);
     let usage = ClientUsage { key, requests: 300, units: 300, denied: 2, over_budget: 1 };
     vec![
+        Response::Policy(Box::default()),
+        Response::CatalogLog(vec![CatalogChange {
+            time: Timestamp::new(300),
+            before: CatalogItem::Retention(Default::default()),
+        }]),
         Response::Access { epoch: 300, list: Box::new(AccessList::founded([key])) },
         Response::AccessChanged { epoch: 300, silent: vec![NodeId::new(1)] },
         Response::Usage(vec![usage]),

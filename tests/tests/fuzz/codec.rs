@@ -312,6 +312,9 @@ fn responses() -> Vec<Response> {
             node: NodeId::new(1),
             shards: vec![shard_status()],
             profiles: vec![ProfileId::FIRST],
+            system: Some(Box::new(shard_status())),
+            clock_ahead_ms: -300,
+            is_log_full: true,
         }),
         Response::Placed { epoch: 300, node: Some(NodeId::new(1)) },
         Response::Error(ErrorReply::NotLeader { leader: Some((NodeId::new(1), "a".into())) }),
@@ -375,20 +378,16 @@ fn shard_status() -> ReplicaStatus {
         shard: SHARD,
         term: 300,
         leader: Some(NodeId::new(1)),
-        first: LogIndex::new(2),
         last: LogIndex::new(300),
-        applied: LogIndex::new(299),
-        snapshot: LogIndex::new(0),
-        revision: Revision::new(7),
-        digest: Digest::default(),
-        keys: 1,
+        digest: Digest::new(6),
         failed: Some("why".into()),
         warning: Some("n2 differs".into()),
         replicas: vec![(NodeId::new(1), true), (NodeId::new(2), false)],
         bytes: 300,
         rate: 9,
         receiving: Some((3, 300)),
-        profile: ProfileId::FIRST,
+        lost_up_to: Some(LogIndex::new(301)),
+        ..ReplicaStatus::default()
     }
 }
 

@@ -4,7 +4,7 @@
 //! line that changes in any other way is a new form: see [`crate::FORMS`].
 
 use aspen_core::access::{
-    AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Principal, Signature,
+    AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Policy, Principal, Signature,
 };
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::function::{
@@ -23,8 +23,9 @@ use aspen_core::protocol::{
 };
 use aspen_core::refusal::{QuotaUnit, Refusal};
 use aspen_core::state::{
-    Amount, ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun, LeaseImage, NewSchedule, Quota,
-    QuotaLimit, Retention, Schedule, SessionImage, StateHash, UploadParts, Verification,
+    Amount, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun,
+    LeaseImage, NewSchedule, Quota, QuotaLimit, Retention, Schedule, SessionImage, StateHash,
+    UploadParts, Verification,
 };
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
@@ -58,6 +59,7 @@ fn lines() -> String {
         RestoredPart LeasePage ComponentPart Rehearsal AccessList Principal AccessEvent
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
         AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
+        CatalogChange CatalogItem Policy
     }
 }
 

@@ -11,9 +11,10 @@
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, ResultExt, ensure};
 
+use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
-use super::manifest::{FORM, Functions, Part, read, write};
+use super::manifest::{FORM, Part, read, write};
 
 /// The folder of the segments in that of a followed backup.
 pub const CHANGES: &str = "changes";
@@ -24,6 +25,8 @@ pub struct Segment {
     pub form: u32,
     /// The cluster, 32 hex digits.
     pub cluster: String,
+    /// The public keys for which the backup is encrypted, in order.
+    pub recipients: Vec<String>,
     pub number: u64,
     /// True: no earlier segment has changes that are later than `after`.
     pub is_first: bool,
@@ -37,7 +40,7 @@ pub struct Segment {
     pub changes: Vec<Part>,
     /// The file with the leases that no earlier segment of the same run has.
     pub leases: Option<Part>,
-    /// Components, names and schedules at the end of the segment.
+    /// The catalog at the end of the segment, and how to undo its changes since `after`.
     #[serde(flatten)]
     pub functions: Functions,
 }
@@ -45,10 +48,11 @@ pub struct Segment {
 impl Segment {
     /// Begins the first segment, or one after a gap.
     pub fn first(cluster: String, number: u64, after: u64) -> Segment {
-        let (token, changes, leases, functions) = Default::default();
+        let (recipients, token, changes, leases, functions) = Default::default();
         Segment {
             form: FORM,
             cluster,
+            recipients,
             number,
             is_first: true,
             after,
@@ -99,10 +103,16 @@ pub fn numbers(files: &Files) -> Result<Vec<u64>, BackupError> {
     numbered(files, "segment-", ".json")
 }
 
+/// Returns the segments whose manifests can be read, the oldest first. The others are gaps.
+pub fn readable(files: &Files) -> Result<impl DoubleEndedIterator<Item = Segment>, BackupError> {
+    Ok(numbers(files)?.into_iter().filter_map(move |number| Segment::read(files, number).ok()))
+}
+
 /// Returns true if the chain began, or began anew, after `time`: it then lacks changes since that time.
 pub fn begins_after(files: &Files, time: u64) -> Result<bool, BackupError> {
     for number in numbers(files)?.into_iter().rev() {
-        let segment = Segment::read(files, number)?;
+        // A chain cannot continue through a corrupt segment.
+        let Ok(segment) = Segment::read(files, number) else { return Ok(true) };
         if segment.after <= time || segment.is_first {
             return Ok(segment.after > time);
         }

@@ -1,22 +1,30 @@
-//! Checking a backup: every file is read and compared with its manifest.
+//! Checking a backup. It is good if it restores: every file matches its manifest, no segment is
+//! missing, and the latest point in time has a whole backup and all changes since then.
 
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::Timestamp;
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use snafu::ensure;
 
+use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, numbers};
 use super::error::*;
 use super::files::Files;
 use super::functions::{check_schedules, decrypt, read_component};
 use super::hash::RecordsHash;
-use super::manifest::{Functions, Manifest, Totals};
-use super::moment::{bases, ranges};
+use super::manifest::{Manifest, Totals};
+use super::moment::{all_bases, find, ranges, with_ranges};
 use super::part::PartReader;
+use super::restore::Restorable;
 
 /// A backup that is as it was written.
 #[derive(Debug)]
 pub struct CheckReport {
+    /// The cluster, 32 hex digits.
+    pub cluster: String,
+    /// The differences from the cluster that a restore of the latest point in time reports.
+    pub differences: Vec<String>,
     /// The size of the newest whole backup.
     pub totals: Totals,
     /// The records hash of the last moment, if that is the moment of a whole backup.
@@ -27,7 +35,8 @@ pub struct CheckReport {
 
 /// Reads a whole backup; fails at the first file that is not as it was written. Calls `progress` after each file.
 pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, BackupError> {
-    let bases = bases(files)?;
+    let bases = all_bases(files)?.into_iter().collect::<Result<Vec<_>, _>>();
+    let bases = bases.map_err(|error| with_ranges(files, error))?;
     let Some((_, newest)) = bases.last() else {
         return IncompleteSnafu { path: files.folder() }.fail();
     };
@@ -36,15 +45,31 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
         check_base(base, manifest, &progress)?;
     }
     let changes = files.inside(CHANGES);
-    for number in numbers(&changes)? {
-        let segment = Segment::read(&changes, number)?;
+    let numbers = numbers(&changes)?;
+    let is_trusted = is_planted(Defect::TrustChecksums);
+    for number in numbers.first().map_or(0, |first| *first)..numbers.last().map_or(0, |it| it + 1) {
+        let segment = match Segment::read(&changes, number) {
+            Err(BackupError::Missing { .. }) if is_trusted => continue,
+            segment => segment.map_err(|error| with_ranges(files, error))?,
+        };
         let reason = format!("segment {number} has changes of another cluster");
         ensure!(segment.cluster == newest.cluster, DamagedSnafu { path: changes.folder(), reason });
         check_segment(&changes, &segment, &progress)?;
     }
+    let differences = match Restorable::find(files, None) {
+        Err(_) if is_trusted => vec![],
+        latest => latest?.differences().to_vec(),
+    };
     let ranges = ranges(files)?;
     let is_last = ranges.last().is_some_and(|(_, last)| last.get() == newest.time);
-    Ok(CheckReport { totals, hash: RecordsHash::of_manifest(newest).filter(|_| is_last), ranges })
+    let hash = RecordsHash::of_manifest(newest).filter(|_| is_last);
+    Ok(CheckReport { cluster: newest.cluster.clone(), differences, totals, hash, ranges })
+}
+
+/// Returns the cluster and the latest point in time of a backup, if all files for it exist and have
+/// their sizes. Needs no key.
+pub fn latest(files: &Files) -> Result<(String, Timestamp), BackupError> {
+    find(files, None).map(|moment| (moment.manifest.cluster, moment.time))
 }
 
 fn check_base(

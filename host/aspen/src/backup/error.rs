@@ -24,15 +24,31 @@ pub enum BackupError {
     #[snafu(display("{} is not empty: give a new folder for each backup", path.display()))]
     NotEmpty { path: PathBuf },
     /// The folder has the beginning of a backup of another cluster.
-    #[snafu(display("{} is a backup of another cluster that was not finished: give a new folder", path.display()))]
+    #[snafu(display("{} is a backup of another cluster: give a new directory", path.display()))]
     OtherCluster { path: PathBuf },
+    /// The backup was begun with other encryption.
+    #[snafu(display(
+        "{} is {}: omit --recipient to continue it, or give a new directory",
+        path.display(),
+        match recipients.is_empty() {
+            true => "not encrypted".into(),
+            false => format!("encrypted for {}", recipients.join(" and ")),
+        }
+    ))]
+    OtherRecipients { path: PathBuf, recipients: Vec<String> },
+    /// A file is missing or corrupt, but some points in time do not need it.
+    #[snafu(display("{source}; `aspen restore --to` can still restore {}", moments(ranges)))]
+    Partly { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
+    /// The snapshot read of a cluster without a change log has ended early.
+    #[snafu(display("{source}; keep a change log (`aspen retention`) for backups of this size"))]
+    NoHistory { source: RequestError },
     /// A file was given, such as the stream of a backup.
     #[snafu(display("{} is no folder: unpack the archive first, `tar xf ARCHIVE -C FOLDER`", path.display()))]
     Archive { path: PathBuf },
     /// The folder has no manifest.
     #[snafu(display("{} is no complete backup: manifest.json is missing; `aspen backup` goes on with one that it began", path.display()))]
     Incomplete { path: PathBuf },
-    /// A segment of a followed backup is not there.
+    /// A file of a backup is not there.
     #[snafu(display("{} is missing", path.display()))]
     Missing { path: PathBuf },
     /// The moment cannot be restored.
@@ -44,7 +60,7 @@ pub enum BackupError {
     #[snafu(display("{} is no followed backup: give a new folder, or that of an earlier `aspen backup follow`", path.display()))]
     NotFollowed { path: PathBuf },
     /// Another process writes the backup.
-    #[snafu(display("another `aspen backup follow` writes {}", path.display()))]
+    #[snafu(display("another `aspen backup` writes {}", path.display()))]
     InUse { path: PathBuf },
     /// A file is encrypted, and no key was given.
     #[snafu(display("{} is encrypted: give the file with the secret key, `--key-file`", path.display()))]

@@ -4,7 +4,8 @@
 //! disk encrypted, if there is a recipient. Manifests are not encrypted: whoever keeps a backup can see its size and
 //! age, and go on with it.
 
-use std::fs::File;
+use std::collections::BTreeSet;
+use std::fs::{File, TryLockError};
 use std::io::{BufReader, BufWriter, Read, Stdout, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -75,9 +76,46 @@ impl Files {
         &self.folder
     }
 
+    /// Creates the directory, and keeps other writers out until the returned file is dropped.
+    pub fn lock(&self) -> Result<File, BackupError> {
+        let path = &self.folder;
+        let opened = std::fs::create_dir_all(path).and_then(|()| File::open(path));
+        let directory = opened.context(IoSnafu { what: "create", path })?;
+        match directory.try_lock() {
+            Ok(()) => Ok(directory),
+            Err(TryLockError::WouldBlock) => InUseSnafu { path }.fail(),
+            Err(TryLockError::Error(error)) => Err(error).context(IoSnafu { what: "lock", path }),
+        }
+    }
+
     /// Returns true if new files are encrypted.
     pub fn encrypts(&self) -> bool {
         !self.keys.recipients.is_empty()
+    }
+
+    /// Returns the public keys for which new files are encrypted, in order.
+    pub fn recipients(&self) -> Vec<String> {
+        let keys: BTreeSet<String> = self.keys.recipients.iter().map(ToString::to_string).collect();
+        keys.into_iter().collect()
+    }
+
+    /// Continues a backup that is encrypted for `recipients`. They belong to the backup: without
+    /// recipients of its own this takes them, and with other ones it fails.
+    pub fn continued(&self, recipients: &[String]) -> Result<Files, BackupError> {
+        let path = &self.folder;
+        let is_same = !self.encrypts() || self.recipients() == recipients;
+        ensure!(is_same, OtherRecipientsSnafu { path, recipients });
+        let parsed = recipients.iter().map(|key| key.parse()).collect::<Result<_, &str>>();
+        let recipients = parsed.or_else(|reason| DamagedSnafu { path, reason }.fail())?;
+        let keys = Keys { recipients, identities: self.keys.identities.clone() };
+        Ok(Files { keys: Arc::new(keys), ..self.clone() })
+    }
+
+    /// Fails unless [`Self::save`] wrote a file of this name, with any keys.
+    pub fn must_have(&self, name: &str) -> Result<(), BackupError> {
+        let path = self.folder.join(self.present(name));
+        ensure!(path.exists(), MissingSnafu { path });
+        Ok(())
     }
 
     /// Returns the name that a new file gets.

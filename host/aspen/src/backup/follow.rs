@@ -6,12 +6,12 @@
 //! ```
 //!
 //! Promises a chain without a gap over ends of this program, of nodes and of connections, as long as the cluster keeps the
-//! changes meanwhile. After a longer time the chain has a gap, and another base is made at once.
+//! changes meanwhile. After a longer time the chain has a gap, and another base is made at once. So is one if files
+//! disappear from the directory.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aspen_client::{
@@ -20,16 +20,17 @@ use aspen_client::{
 use aspen_core::change::ChangeSet;
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::LeaseId;
-use aspen_core::placement::ShardRouter;
+use futures::future::{FutureExt, Shared};
 use snafu::{ResultExt, ensure};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::chain::{CHANGES, Segment, begins_after, numbered, numbers};
+use super::catalog::Functions;
+use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
 use super::error::*;
 use super::files::Files;
 use super::functions;
 use super::make::{in_background, make};
-use super::manifest::{Functions, Manifest, Part, Totals};
+use super::manifest::{Manifest, Part, Totals, is_of_disk};
 use super::moment::{BASE, bases, find};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 
@@ -38,6 +39,12 @@ const BATCH_BYTES: usize = 4 << 20;
 
 /// The time after which a step is tried again that failed.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// The time that saving the last changes may take after a stop.
+const STOP_WAIT: Duration = Duration::from_secs(10);
+
+/// A check of the files is followed by a pause this many times as long: it takes 2% of a core.
+const CHECK_PAUSE_FACTOR: u32 = 50;
 
 /// How to follow.
 #[derive(Clone, Copy, Debug)]
@@ -55,8 +62,8 @@ pub struct FollowOptions {
 /// The progress of following.
 #[derive(Debug)]
 pub enum FollowEvent<'a> {
-    /// Changes up to a moment are saved.
-    Until { time: Timestamp, change_sets: u64 },
+    /// Changes up to a moment are saved. `is_restorable` is false while they lack a whole backup.
+    Until { time: Timestamp, change_sets: u64, is_restorable: bool },
     /// A whole backup is made.
     Base(&'a Manifest),
     /// Part of a whole backup is made.
@@ -65,81 +72,115 @@ pub enum FollowEvent<'a> {
     Failed(&'a BackupError),
 }
 
-/// Follows a cluster in a folder, or goes on where an earlier run ended. Returns only an error that trying again does not
-/// mend.
+/// Follows a cluster in a directory, or resumes an earlier run. When `stop` completes, it saves the
+/// changes up to that moment and returns. Fails only with an error that a retry cannot fix.
 pub async fn follow(
     client: &Client,
     files: &Files,
     options: FollowOptions,
+    stop: impl Future<Output = ()>,
     tell: impl Fn(FollowEvent<'_>),
-) -> Result<Infallible, BackupError> {
-    let info = client.cluster().await?;
-    let cluster = format!("{:032x}", info.cluster);
-    let router = ShardRouter::new(info.shards).map_err(|_| RequestError::Protocol)?;
-    let _lock = open(files, &cluster)?;
-    // The time since when changes are followed, once they are.
-    let since = Cell::new(None);
+) -> Result<(), BackupError> {
+    let cluster = format!("{:032x}", client.cluster().await?.cluster);
+    let (_lock, files) = open(files, &cluster)?;
+    let (files, progress, stop) = (&files, &Progress::default(), stop.shared());
     let changes = async {
         loop {
-            let begun = Follower::begin(client, files.inside(CHANGES), &cluster, router);
-            let ended = match begun.await {
-                Ok((mut follower, begun)) => {
-                    since.set(Some(begun));
-                    follower.run(options.every, &tell).await
-                }
-                Err(error) => Err(error),
+            let ended = async {
+                let mut follower = Follower::begin(client, files, &cluster, progress).await?;
+                follower.run(options.every, progress, &stop, &tell).await
             };
-            fails(ended, &tell).await?;
-        }
-    };
-    let whole = async {
-        // A base counts if the changes go on from it to the present.
-        let mut newest = find(files, None).ok().map(|moment| moment.manifest.time);
-        loop {
-            let is_due = |since: Timestamp| {
-                let is_old = |time| now().saturating_sub(time) >= millis(options.base_every);
-                newest.is_none_or(|time| time < since.get() || is_old(time))
-            };
-            match since.get().filter(|since| is_due(*since)) {
-                Some(since) => match base(client, files, since, options, &tell).await {
-                    Ok(manifest) => newest = Some(manifest.time),
-                    Err(error) => fails(Err(error), &tell).await?,
-                },
-                None => sleep(RETRY).await,
+            match ended.await {
+                Err(error) if stop.peek().is_none() => fails(error, &tell).await?,
+                Ok(()) if stop.peek().is_none() => {}
+                ended => return ended,
             }
         }
     };
-    tokio::select! { biased; ended = changes => ended, ended = whole => ended }
+    let late = async {
+        stop.clone().await;
+        sleep(STOP_WAIT).await;
+        let last = "the last changes are not saved; the same command resumes".into();
+        Err(RequestError::Unreachable { waited: STOP_WAIT, last }.into())
+    };
+    let whole = keep_base(client, files, options, progress, &tell);
+    tokio::select! { biased; ended = changes => ended, ended = whole => ended, ended = late => ended }
 }
 
-/// Makes the folder ready. Nobody else writes there until the file that this returns is dropped.
-fn open(files: &Files, cluster: &str) -> Result<File, BackupError> {
+/// The state that the two halves of [`follow`] share.
+#[derive(Default)]
+struct Progress {
+    /// The time since when changes are followed, once they are; 0 if since an earlier run.
+    since: Cell<Option<Timestamp>>,
+    /// The time of a whole backup from which the changes continue to the present.
+    base: Cell<Option<u64>>,
+    /// Files are gone, so the chain must begin again.
+    is_broken: Cell<bool>,
+}
+
+/// Makes a whole backup whenever the changes lack one, or the newest is old.
+async fn keep_base(
+    client: &Client,
+    files: &Files,
+    options: FollowOptions,
+    progress: &Progress,
+    tell: &impl Fn(FollowEvent<'_>),
+) -> Result<(), BackupError> {
+    loop {
+        let (begun, had) = (Instant::now(), progress.base.get());
+        let checked = files.clone();
+        let found = in_background(move || find(&checked, None)).await;
+        let found = found.map(|moment| moment.manifest.time);
+        if let (Err(error), Some(_)) = (&found, had) {
+            tell(FollowEvent::Failed(error));
+            progress.since.set(None);
+            progress.is_broken.set(true);
+        }
+        let since = progress.since.get();
+        let newest = found.ok().filter(|time| since.is_none_or(|since| *time >= since.get()));
+        progress.base.set(newest);
+        let is_due = newest.is_none_or(|it| now().saturating_sub(it) >= millis(options.base_every));
+        match since.filter(|_| is_due) {
+            Some(since) => match base(client, files, since, options, tell).await {
+                Ok(manifest) => progress.base.set(Some(manifest.time)),
+                Err(error) => fails(error, tell).await?,
+            },
+            None => sleep(RETRY.max(begun.elapsed() * CHECK_PAUSE_FACTOR)).await,
+        }
+    }
+}
+
+/// Prepares the directory, and returns it with the recipients of the backup in it. Nobody else
+/// writes there until the returned file is dropped.
+fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
     let (path, changes) = (files.folder(), files.inside(CHANGES));
-    let is_new = !path.exists() || path.read_dir().is_ok_and(|mut files| files.next().is_none());
+    let file = files.lock()?;
+    let is_new =
+        path.read_dir().is_ok_and(|mut all| all.all(|it| it.is_ok_and(|it| is_of_disk(&it))));
     ensure!(is_new || changes.folder().exists(), NotFollowedSnafu { path });
     std::fs::create_dir_all(changes.folder()).context(IoSnafu { what: "create", path })?;
-    let lock = path.join("lock");
-    let file = File::create(&lock).context(IoSnafu { what: "create", path: &lock })?;
-    match file.try_lock() {
-        Err(TryLockError::WouldBlock) => return InUseSnafu { path }.fail(),
-        Err(TryLockError::Error(source)) => {
-            return Err(BackupError::Io { what: "lock", path: lock, source });
+    let of_base = |number: u64| {
+        let base = files.inside(&format!("{BASE}{number}"));
+        let found =
+            Manifest::find(&base).ok().flatten().or_else(|| Manifest::read_begun(&base).ok()?);
+        found.map(|manifest| (manifest.cluster, manifest.recipients))
+    };
+    let of_segment = readable(&changes)?.next_back().map(|it| (it.cluster, it.recipients));
+    match of_segment.or(numbered(files, BASE, "")?.into_iter().rev().find_map(of_base)) {
+        Some((saved, recipients)) => {
+            ensure!(saved == cluster, OtherClusterSnafu { path });
+            Ok((file, files.continued(&recipients)?))
         }
-        Ok(()) => {}
+        // Without a readable manifest, nobody knows whether it was encrypted.
+        None => match numbers(&changes)?.last() {
+            Some(last) => Segment::read(&changes, *last).map(|_| (file, files.clone())),
+            None => Ok((file, files.clone())),
+        },
     }
-    if let Some(last) = numbers(&changes)?.last() {
-        let is_same = Segment::read(&changes, *last)?.cluster == cluster;
-        ensure!(is_same, OtherClusterSnafu { path });
-    }
-    Ok(file)
 }
 
 /// Tells an error and waits; returns one that does not go away.
-async fn fails(
-    ended: Result<Infallible, BackupError>,
-    tell: &impl Fn(FollowEvent<'_>),
-) -> Result<(), BackupError> {
-    let Err(error) = ended;
+async fn fails(error: BackupError, tell: &impl Fn(FollowEvent<'_>)) -> Result<(), BackupError> {
     if matches!(&error, BackupError::Request { source } if source.is_denied()) {
         return Err(error);
     }
@@ -160,11 +201,10 @@ fn millis(time: Duration) -> u64 {
 struct Follower<'a> {
     client: &'a Client,
     files: Files,
-    router: ShardRouter,
     watch: Watch,
     /// The last segment. Before the first one it only says where that begins, and has no token.
     last: Segment,
-    /// Components, names and schedules as of the last segment of this run.
+    /// The catalog as of the last segment of this run, without undo records.
     functions: Functions,
     /// The last lease of a time to live on each shard, and the shared leases, that a segment of this run has.
     private: BTreeMap<ShardId, LeaseId>,
@@ -172,57 +212,58 @@ struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// Goes on after the last segment, or begins a chain. Returns the time since when changes are followed, 0 if that was
-    /// before this.
+    /// Resumes after the last segment, or begins a chain if that is corrupt or too old.
     async fn begin<'a>(
         client: &'a Client,
-        files: Files,
+        files: &Files,
         cluster: &str,
-        router: ShardRouter,
-    ) -> Result<(Follower<'a>, Timestamp), BackupError> {
-        let last = numbers(&files)?.last().copied();
-        let last = last.map(|number| Segment::read(&files, number)).transpose()?;
-        let number = last.as_ref().map_or(0, |last| last.number);
+        progress: &Progress,
+    ) -> Result<Follower<'a>, BackupError> {
+        let (files, path) = (files.inside(CHANGES), files.folder());
+        std::fs::create_dir_all(files.folder()).context(IoSnafu { what: "create", path })?;
+        let number = numbers(&files)?.last().copied().unwrap_or(0);
+        let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
         let from =
             |from| client.watch(KeyRange::all(), WatchOptions { from, ..Default::default() });
         let (functions, private, shared) = Default::default();
-        if let Some(last) = last {
-            let path = files.folder();
-            let token = last.token.parse().map_err(|_| ());
-            let reason = format!("segment {number} has no token");
-            let token = token.or_else(|()| DamagedSnafu { path, reason }.fail())?;
-            let place = if is_planted(Defect::ForgetStart) {
-                WatchFrom::Now
-            } else {
-                WatchFrom::Token(token)
-            };
-            match from(place).await {
+        if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
+            let is_forgotten = is_planted(Defect::ForgetStart);
+            match from(if is_forgotten { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
                 Err(RequestError::Compacted { .. }) => {}
                 watch => {
                     let watch = watch?;
-                    let since = Timestamp::default();
-                    return Ok((
-                        Follower { client, files, router, watch, last, functions, private, shared },
-                        since,
-                    ));
+                    progress.since.set(Some(Timestamp::default()));
+                    return Ok(Follower { client, files, watch, last, functions, private, shared });
                 }
             }
         }
         let watch = from(WatchFrom::Now).await?;
         let since = client.mark(KeyRange::all()).await?.time;
-        let last = Segment::first(cluster.into(), number, since.get());
-        Ok((Follower { client, files, router, watch, last, functions, private, shared }, since))
+        let first = Segment::first(cluster.into(), number, since.get());
+        let last = Segment { recipients: files.recipients(), ..first };
+        progress.since.set(Some(since));
+        progress.is_broken.set(false);
+        Ok(Follower { client, files, watch, last, functions, private, shared })
     }
 
+    /// Saves a segment at intervals, until the chain is broken. Saves a last one after `stop`.
     async fn run(
         &mut self,
         every: Duration,
+        progress: &Progress,
+        stop: &Shared<impl Future<Output = ()>>,
         tell: &impl Fn(FollowEvent<'_>),
-    ) -> Result<Infallible, BackupError> {
+    ) -> Result<(), BackupError> {
+        let mut is_last = false;
         loop {
-            let change_sets = self.step().await?;
-            tell(FollowEvent::Until { time: Timestamp::new(self.last.until), change_sets });
-            sleep(every).await;
+            let (change_sets, time) = (self.step().await?, Timestamp::new(self.last.until));
+            let both = progress.base.get().zip(progress.since.get());
+            let is_restorable = both.is_some_and(|(base, since)| base >= since.get());
+            tell(FollowEvent::Until { time, change_sets, is_restorable });
+            if is_last || progress.is_broken.get() {
+                return Ok(());
+            }
+            is_last = timeout(every, stop.clone()).await.is_ok();
         }
     }
 
@@ -230,7 +271,8 @@ impl Follower<'_> {
     async fn step(&mut self) -> Result<u64, BackupError> {
         let mark = self.client.mark(KeyRange::all()).await?;
         // After the mark, so that no name of its time is missing.
-        let functions = functions::copy(self.client, &self.files).await?;
+        let after = Timestamp::new(self.last.until);
+        let functions = functions::copy(self.client, &self.files, after).await?;
         let number = self.last.number + 1;
         let mut parts = PartFiles::new(&self.files, format!("segment-{number}"), "changes");
         let (mut batch, mut bytes) = (vec![], 0);
@@ -252,7 +294,7 @@ impl Follower<'_> {
             // The last segment lasts longer.
             Segment { until, token, ..last }
         } else {
-            self.functions = functions.clone();
+            self.functions = Functions { undo: vec![], ..functions.clone() };
             let name = format!("segment-{number}.functions.json");
             let functions = functions::encrypt(&self.files, functions, name)?;
             let (after, is_first) = (last.until, last.token.is_empty());
@@ -265,7 +307,7 @@ impl Follower<'_> {
     /// Saves the leases that no segment has yet.
     async fn leases(&mut self, number: u64, time: Timestamp) -> Result<Option<Part>, BackupError> {
         let (mut file, mut shared) = (None, BTreeSet::new());
-        for shard in self.router.all() {
+        for shard in self.client.router().all() {
             let last = self.private.entry(shard).or_default();
             for lease in self.client.leases(shard, *last).await?.1 {
                 // Those with a shard in their id come last, whatever they were asked after.
@@ -313,28 +355,20 @@ async fn base(
         make(client, &files, options.rate, |size| tell(FollowEvent::Copied(size))).await
     };
     let unfinished = named(last);
-    let mut made = None;
-    if unfinished.folder().exists() && Manifest::find(&unfinished)?.is_none() {
-        // The chain may have begun anew in this run, or in an earlier one.
-        if let Some(begun) = Manifest::read_begun(&unfinished)?
-            && begun.time >= since.get()
-            && !begins_after(&files.inside(CHANGES), begun.time)?
-        {
-            made = match make(unfinished.clone()).await {
-                // It took too long: the past is not kept any more.
-                Err(BackupError::Request { source: RequestError::Compacted { .. } }) => None,
-                made => Some(made?),
-            };
+    let is_unfinished =
+        unfinished.folder().exists() && matches!(Manifest::find(&unfinished), Ok(None));
+    // The chain may have begun again in this run, or in an earlier one.
+    let can_resume = match Manifest::read_begun(&unfinished) {
+        Ok(Some(begun)) => {
+            begun.time >= since.get() && !begins_after(&files.inside(CHANGES), begun.time)?
         }
-        if made.is_none() {
-            let path = unfinished.folder();
-            std::fs::remove_dir_all(path).context(IoSnafu { what: "remove", path })?;
-        }
-    }
-    let manifest = match made {
-        Some(manifest) => manifest,
-        None => make(named(last + 1)).await?,
+        Ok(None) | Err(_) => false,
     };
+    if is_unfinished && !can_resume {
+        let path = unfinished.folder();
+        std::fs::remove_dir_all(path).context(IoSnafu { what: "remove", path })?;
+    }
+    let manifest = make(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
     tell(FollowEvent::Base(&manifest));
     let first = options.keep.map(|keep| now().saturating_sub(millis(keep)));
     // The backup is made all the same, and the next one tries again.
@@ -361,7 +395,7 @@ fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
     numbers.pop();
     let mut before: Option<Segment> = None;
     for number in numbers {
-        let segment = Segment::read(&changes, number)?;
+        let Ok(segment) = Segment::read(&changes, number) else { continue };
         if segment.until > time {
             break;
         }

@@ -4,44 +4,60 @@
 
 use std::collections::BTreeSet;
 
-use aspen_client::Client;
+use aspen_client::{Client, RequestError, Timestamp};
+use aspen_core::access::{AccessChange, Permission, Policy};
 use aspen_core::ids::ComponentHash;
 use aspen_core::limits::{ALIASES_MAX, COMPONENTS_MAX};
+use aspen_core::protocol::ErrorReply;
 use aspen_node::ShardedRaftNode;
+use futures::future::try_join_all;
 use snafu::{OptionExt, ResultExt, ensure};
 
+use super::catalog::{AliasContent, Functions, ScheduleContent, Undo};
 use super::error::*;
 use super::files::Files;
-use super::manifest::{AliasContent, Functions, ScheduleContent, component_file, component_hash};
+use super::manifest::{component_file, component_hash};
 
-/// Copies the components, names, schedules and settings of now. Components that are in the folder already are not read again.
-pub async fn copy(client: &Client, files: &Files) -> Result<Functions, BackupError> {
-    // First, for schedules change by themselves.
+/// Lists the catalog, with the undo records of its changes later than `after`, and saves the
+/// components that the directory lacks.
+pub async fn copy(
+    client: &Client,
+    files: &Files,
+    after: Timestamp,
+) -> Result<Functions, BackupError> {
+    let mut listed = Functions { policy: client.policy().await?, ..Functions::default() };
     let schedules = client.schedules().await?;
-    let (mut names, mut components) = (vec![], BTreeSet::new());
+    listed.schedules = schedules.iter().map(|(name, it)| ScheduleContent::new(name, it)).collect();
     for info in client.components().await? {
-        let alias = client.history(info.name.as_str()).await?;
-        components.extend(alias.components().copied());
-        names.push(AliasContent {
-            name: info.name.to_string(),
-            history: alias.history.iter().map(|target| target.component.to_string()).collect(),
-            times: alias.history.iter().map(|target| target.time.get()).collect(),
-            canary: alias.canary.map(|it| (it.pointed.component.to_string(), it.percent)),
-            canary_time: alias.canary.map_or(0, |it| it.pointed.time.get()),
-        });
+        let alias = unless_gone(client.history(info.name.as_str()).await)?;
+        listed.names.extend(alias.map(|alias| AliasContent::new(&info.name, &alias)));
     }
-    for component in &components {
-        let name = component_file(&component.to_string());
+    listed.retention = client.change_logs().await?.first().map(|(_, log)| log.retention);
+    listed.quotas = client.quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
+    // Last, so that it covers whatever changed during the listing.
+    let logs = client.router().all().map(|shard| async move {
+        let changes = client.catalog_log(shard, after).await?.into_iter();
+        Ok::<_, RequestError>(changes.filter_map(move |change| Undo::new(shard, change)))
+    });
+    listed.undo = try_join_all(logs).await?.into_iter().flatten().collect();
+    listed.undo.sort_by_key(|undo| undo.time);
+    for hash in listed.mentioned().cloned().collect::<BTreeSet<_>>() {
+        let name = component_file(&hash);
         if !files.has(&name) {
-            files.save(&name, &client.component(*component).await?)?;
+            let component = component_hash(&hash).ok_or(RequestError::Protocol)?;
+            let Some(bytes) = unless_gone(client.component(component).await)? else { continue };
+            files.save(&name, &bytes)?;
         }
+        listed.components.push(hash);
     }
-    let schedules =
-        schedules.iter().map(|(name, schedule)| ScheduleContent::new(name, schedule)).collect();
-    let components = components.iter().map(ToString::to_string).collect();
-    let retention = client.change_logs().await?.first().map(|(_, log)| log.retention);
-    let quotas = client.quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
-    Ok(Functions { components, names, schedules, retention, quotas, encrypted: None })
+    Ok(listed)
+}
+
+fn unless_gone<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
+    match result {
+        Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Encrypts the names and schedules into the file `name`, if the backup is encrypted.
@@ -88,7 +104,25 @@ pub async fn restore(
     for (prefix, limit) in &functions.quotas {
         client.set_quota(prefix, Some(*limit)).await.context(WriteSnafu { what: "the quotas" })?;
     }
-    restore_names(&client, files, &functions.names).await
+    restore_names(&client, files, &functions.names).await?;
+    // After the names: the policy may require signatures, and those are not in the backup.
+    Ok(restore_policy(&client, &functions.policy).await?)
+}
+
+async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), RequestError> {
+    for (role, permissions) in policy.roles.clone() {
+        // The first ticket of the new cluster has this role, and must be able to issue the others.
+        let permissions =
+            if role.as_str() == "admin" { vec![Permission::Admin] } else { permissions };
+        client.change_access(AccessChange::SetRole { role, permissions }).await?;
+    }
+    for (names, keys) in policy.key_scopes.clone() {
+        client.change_access(AccessChange::SetReach { names, keys }).await?;
+    }
+    for (prefix, units) in &policy.budgets {
+        client.set_budget(prefix, Some(*units)).await?;
+    }
+    Ok(())
 }
 
 /// Gives each name its history and its canary, and no other entry.

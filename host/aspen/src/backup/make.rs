@@ -6,23 +6,24 @@
 //!
 //! Promises the records of one moment on all shards: whole transactions, each with all that it depends on, and every
 //! commit that was acknowledged before the backup began. Nothing waits for a backup. One that was interrupted goes on
-//! with the shards that it lacks, as of the same moment, as long as the cluster keeps the changes since then.
+//! with the shards that it lacks, as of the same moment, and starts again if the cluster has dropped the changes since
+//! then. A cluster without a change log is copied from a snapshot read.
 
 use std::collections::BTreeMap;
 
-use aspen_client::{At, Client, RequestError, ScanOptions, ShardId, Timestamp};
+use aspen_client::{At, Client, Item, KeyRange, RequestError, ScanOptions, ShardId, Timestamp};
 use aspen_core::defect::{Defect, is_planted};
-use aspen_core::ids::LeaseId;
-use aspen_core::placement::ShardRouter;
+use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::state::LeaseImage;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use snafu::{ResultExt, ensure};
 
+use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
 use super::functions;
 use super::hash::RecordsHash;
-use super::manifest::{FORM, Functions, Manifest, ShardContent, Totals};
+use super::manifest::{Manifest, Part, ShardContent, Totals};
 use super::pace::Pace;
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 
@@ -38,54 +39,105 @@ pub async fn make(
     progress: impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
     let cluster = client.cluster().await?.cluster;
-    make_of(client, cluster, files, rate, progress).await
+    let has_history = client.change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
+    let (_lock, mut files) = (files.lock()?, files.clone());
+    if let Some(begun) = Manifest::read_begun(&files)? {
+        let is_same = begun.cluster == format!("{cluster:032x}");
+        ensure!(is_same, OtherClusterSnafu { path: files.folder() });
+        files = files.continued(&begun.recipients)?;
+        let is_lost = |part: &Part| part.must_exist(&files).is_err();
+        if has_history && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
+            match finish(client, &files, begun, rate, &progress).await {
+                Err(BackupError::Request { source: RequestError::Compacted { .. } }) => {}
+                made => return made,
+            }
+        }
+    }
+    Manifest::claim(&files)?;
+    let manifest = begin(client, &files, cluster).await?;
+    match has_history {
+        true => finish(client, &files, manifest, rate, &progress).await,
+        false => finish_from_view(client, &files, manifest, rate, &progress).await,
+    }
 }
 
-/// Makes a backup as [`make`], whose cluster is called `cluster`: only a backup of the same name goes on with it.
-pub async fn make_of(
+/// Saves the catalog as of the time of the manifest.
+async fn copy_catalog(
     client: &Client,
-    cluster: u128,
     files: &Files,
+    manifest: &mut Manifest,
+    has_history: bool,
+) -> Result<(), BackupError> {
+    let time = Timestamp::new(manifest.time);
+    let mut listed = functions::copy(client, files, time).await?;
+    if !has_history && !listed.undo.is_empty() {
+        let line = "names, schedules or quotas changed as the backup began, and are of a moment \
+                    before the keys: a schedule that ran just then runs again";
+        listed.differences.push(line.into());
+    }
+    listed.rewind(time, *client.router());
+    manifest.functions = functions::encrypt(files, listed, "functions.json".into())?;
+    manifest.save_begun(files)
+}
+
+/// Copies all shards in one pass over a snapshot read, which needs no change log.
+async fn finish_from_view(
+    client: &Client,
+    files: &Files,
+    mut manifest: Manifest,
     rate: Option<u64>,
-    progress: impl Fn(Totals),
+    progress: &impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
-    let info = client.cluster().await?;
-    let cluster = format!("{cluster:032x}");
-    let folder = files.folder();
-    std::fs::create_dir_all(folder).context(IoSnafu { what: "create", path: folder })?;
-    let mut manifest = match Manifest::read_begun(files)? {
-        Some(begun) => {
-            ensure!(begun.cluster == cluster, OtherClusterSnafu { path: folder });
-            begun
-        }
-        None => {
-            let mut found = folder.read_dir().context(IoSnafu { what: "read", path: folder })?;
-            // Leases are written before the manifest: the command may have been interrupted there, or in the manifest's draft.
-            let is_ours = |file: std::io::Result<std::fs::DirEntry>| {
-                let name = file.map(|it| it.file_name().to_string_lossy().into_owned());
-                name.is_ok_and(|name| name.contains(".leases.gz") || name.starts_with("begun."))
-            };
-            ensure!(found.all(is_ours), NotEmptySnafu { path: folder });
-            begin(client, files, cluster, info.shards).await?
-        }
-    };
+    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let mut scan = client.scan_stream(KeyRange::all(), options).await?;
+    copy_catalog(client, files, &mut manifest, false).await?;
+    // A view lasts only minutes, so it is not throttled unless the operator asks for it.
+    let (pace, router) = (Pace::new(client, rate.or(Some(u64::MAX))), *client.router());
+    let mut shards: Vec<_> =
+        (0..manifest.shards).map(|shard| ShardCopy::new(files, shard)).collect();
+    while let Some(items) = scan.next_page().await.context(NoHistorySnafu)? {
+        let mut size = Totals { keys: items.len() as u64, bytes: 0 };
+        let add = move || {
+            for item in &items {
+                size.bytes +=
+                    shards[usize::from(router.shard(item.key.as_bytes()).get())].add(item)?;
+            }
+            Ok((shards, size))
+        };
+        (shards, size) = in_background(add).await?;
+        progress(size);
+        pace.wait(size.bytes).await;
+    }
+    scan.close().await;
+    for (shard, ShardCopy { records, hash, revision }) in (0..).zip(shards) {
+        manifest.add(shard, ShardContent::of(records, hash, revision.get())?);
+    }
+    manifest.complete(files)?;
+    Ok(manifest)
+}
+
+/// Copies what a begun backup lacks, as of its time.
+async fn finish(
+    client: &Client,
+    files: &Files,
+    mut manifest: Manifest,
+    rate: Option<u64>,
+    progress: &impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
     let time = Timestamp::new(manifest.time);
     if is_planted(Defect::ManifestFirst) {
         manifest.complete(files)?;
     }
     if manifest.functions == Functions::default() {
-        let functions = functions::copy(client, files).await?;
-        manifest.functions = functions::encrypt(files, functions, "functions.json".into())?;
-        manifest.save_begun(files)?;
+        copy_catalog(client, files, &mut manifest, true).await?;
     }
     let left = manifest.missing_shards();
     // A shard that waits for its turn has no view yet, and its past grows dearer with every write.
     let pace = Pace::new(client, rate.or((left.len() > SHARDS_AT_ONCE).then_some(u64::MAX)));
-    let copies = left.into_iter().map(|shard| copy(client, files, shard, time, &pace, &progress));
+    let copies = left.into_iter().map(|shard| copy(client, files, shard, time, &pace, progress));
     let mut copies = iter(copies).buffer_unordered(SHARDS_AT_ONCE);
     while let Some((shard, copied)) = copies.try_next().await? {
-        let content = manifest.content.entry(shard).or_default();
-        *content = ShardContent { leases: content.leases.take(), ..copied };
+        manifest.add(shard, copied);
         manifest.save_begun(files)?;
     }
     manifest.complete(files)?;
@@ -93,13 +145,8 @@ pub async fn make_of(
 }
 
 /// Chooses the moment, and saves the leases.
-async fn begin(
-    client: &Client,
-    files: &Files,
-    cluster: String,
-    shards: u16,
-) -> Result<Manifest, BackupError> {
-    let router = ShardRouter::new(shards).map_err(|_| RequestError::Protocol)?;
+async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
+    let router = client.router();
     // Twice: a lease may end between the two, or begin.
     let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
     let mut time = Timestamp::default();
@@ -111,24 +158,14 @@ async fn begin(
             known.extend(of_shard.into_iter().map(|lease| (lease.lease, lease)));
         }
     }
-    let mut content = BTreeMap::new();
+    let mut manifest = Manifest::new(files, cluster, router.shards(), time);
     for (shard, of_shard) in leases {
         let mut file = PartWriter::create(files, format!("shard-{}.leases.gz", shard.get()))?;
         let mut of_shard = of_shard.values();
         of_shard.try_for_each(|lease| file.lease(&LeaseEntry::new(lease, time)))?;
         let leases = Some(file.finish()?);
-        content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
+        manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
     }
-    let (version, time) = (env!("CARGO_PKG_VERSION").to_string(), time.get());
-    let manifest = Manifest {
-        form: FORM,
-        version,
-        cluster,
-        time,
-        shards,
-        content,
-        functions: Functions::default(),
-    };
     manifest.save_begun(files)?;
     Ok(manifest)
 }
@@ -144,29 +181,44 @@ async fn copy(
 ) -> Result<(u16, ShardContent), BackupError> {
     let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
     let mut scan = client.scan_shard(ShardId::new(shard), options).await?;
-    let mut records = PartFiles::new(files, format!("shard-{shard}"), "records");
-    let (mut hash, mut revision) = (RecordsHash::default(), None);
+    let mut copy = ShardCopy::new(files, shard);
     while let Some(items) = scan.next_page().await? {
-        // A transaction across shards may finish after a later commit, and so above the revision of the view.
-        revision = revision.max(items.iter().map(|item| item.record.mod_revision).max());
-        let mut size = Totals { keys: items.len() as u64, bytes: 0 };
+        let keys = items.len() as u64;
         let add = move || {
-            for item in &items {
-                records.file()?.record(&item.key, &item.record)?;
-                size.bytes += hash.add(&item.key, &item.record);
-            }
-            Ok((records, hash, size))
+            let bytes = items.iter().map(|item| copy.add(item)).sum::<Result<u64, _>>()?;
+            Ok((copy, bytes))
         };
-        (records, hash, size) = in_background(add).await?;
-        progress(size);
-        pace.wait(size.bytes).await;
+        let bytes;
+        (copy, bytes) = in_background(add).await?;
+        progress(Totals { keys, bytes });
+        pace.wait(bytes).await;
     }
-    let revision = revision.max(scan.revision()).map_or(0, |revision| revision.get());
+    // A transaction across shards may finish after a later commit, and so above the revision of the view.
+    let revision = copy.revision.max(scan.revision().unwrap_or_default());
     scan.close().await;
-    // One at least, so that the manifest tells that the shard is copied.
-    records.file()?;
-    let (records, hash) = (records.finish()?, hash.to_string());
-    Ok((shard, ShardContent { revision, records, hash, leases: None }))
+    Ok((shard, ShardContent::of(copy.records, copy.hash, revision.get())?))
+}
+
+/// The records of one shard that are copied so far.
+struct ShardCopy {
+    records: PartFiles,
+    hash: RecordsHash,
+    /// The highest revision of a record.
+    revision: Revision,
+}
+
+impl ShardCopy {
+    fn new(files: &Files, shard: u16) -> ShardCopy {
+        let records = PartFiles::new(files, format!("shard-{shard}"), "records");
+        ShardCopy { records, hash: RecordsHash::default(), revision: Revision::default() }
+    }
+
+    /// Adds a record, and returns its bytes in the backup.
+    fn add(&mut self, Item { key, record }: &Item) -> Result<u64, BackupError> {
+        self.revision = self.revision.max(record.mod_revision);
+        self.records.file()?.record(key, record)?;
+        Ok(self.hash.add(key, record))
+    }
 }
 
 /// Does work that blocks, on another thread. The simulation has one thread.

@@ -1,16 +1,14 @@
 //! The manifest of a backup: what it holds, and the checksum of each file.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
-use aspen_core::function::{Call, CallScope};
-use aspen_core::ids::{Caller, CallerPrincipal, ComponentHash, ComponentRef, Name, Timestamp};
-use aspen_core::key::{Key, Pattern, escape, unescape};
-use aspen_core::state::{QuotaLimit, Retention, Schedule};
+use aspen_core::ids::{ComponentHash, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use snafu::{OptionExt, ResultExt, ensure};
 
+use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
 
@@ -22,6 +20,12 @@ const COMPLETE: &str = "manifest.json";
 
 /// The name of the manifest while the backup is made.
 const BEGUN: &str = "begun.json";
+
+/// Marks a directory whose files are to be discarded by the next backup.
+const ABANDONED: &str = "begun.abandoned";
+
+/// The end of a manifest: its last member, and 64 hex digits between these two texts.
+const CHECKSUM: (&str, &str) = (",\n  \"checksum\": \"", "\"\n}\n");
 
 /// The content of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +39,8 @@ pub struct Manifest {
     pub time: u64,
     /// The number of shards of the cluster.
     pub shards: u16,
+    /// The public keys for which the backup is encrypted, in order.
+    pub recipients: Vec<String>,
     /// The content of each shard, by its number.
     pub content: BTreeMap<u16, ShardContent>,
     #[serde(flatten)]
@@ -64,61 +70,8 @@ pub struct Part {
     pub bytes: u64,
     /// The SHA-256 of these bytes, 64 hex digits.
     pub sha256: String,
-}
-
-/// The components, names, schedules and settings of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Functions {
-    /// The SHA-256 of each component, 64 hex digits. Its file is `component-SHA256.wasm`.
-    pub components: Vec<String>,
-    pub names: Vec<AliasContent>,
-    pub schedules: Vec<ScheduleContent>,
-    /// The bounds of the change log; `None` while they are in the encrypted file.
-    pub retention: Option<Retention>,
-    /// The limits of quotas, by prefix.
-    pub quotas: BTreeMap<Pattern, QuotaLimit>,
-    /// The encrypted file that has all this instead.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub encrypted: Option<String>,
-}
-
-/// An alias, with its history.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AliasContent {
-    pub name: String,
-    /// The components that the name pointed to, the present one last.
-    pub history: Vec<String>,
-    /// The commit time of each element of the history, in milliseconds since 1970.
-    pub times: Vec<u64>,
-    /// The component that gets a share of the calls, and the share of a hundred.
-    pub canary: Option<(String, u8)>,
-    /// The commit time of the canary.
-    pub canary_time: u64,
-}
-
-/// A call that the cluster makes by itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScheduleContent {
-    pub name: String,
-    /// The key of the call, as `aspen scan` prints it.
-    pub key: String,
-    /// A name, or `sha256:` and a hash.
-    pub component: String,
-    pub function: String,
-    /// The arguments as Aspen encodes them, in hex.
-    pub args: String,
-    /// The public key of the client that made the schedule, in hex.
-    pub caller: String,
-    /// The name and the roles that the client had then.
-    pub principal: Option<CallerPrincipal>,
-    /// The keys that the function may touch; `null`: every key.
-    pub reach: Option<Vec<Pattern>>,
-    /// The next run, in milliseconds since 1970.
-    pub due: u64,
-    /// Milliseconds between two runs; `null`: one run.
-    pub every_ms: Option<u64>,
-    /// The number of runs so far.
-    pub runs: u64,
+    /// The size of the file.
+    pub file_bytes: u64,
 }
 
 /// The size of a backup.
@@ -130,6 +83,50 @@ pub struct Totals {
 }
 
 impl Manifest {
+    /// The subdirectory for temporary files of an unfinished backup.
+    pub const SCRATCH: &str = "begun.scratch";
+
+    /// Begins a manifest without content.
+    pub fn new(files: &Files, cluster: u128, shards: u16, time: Timestamp) -> Manifest {
+        Manifest {
+            form: FORM,
+            version: env!("CARGO_PKG_VERSION").into(),
+            cluster: format!("{cluster:032x}"),
+            time: time.get(),
+            shards,
+            recipients: files.recipients(),
+            content: BTreeMap::new(),
+            functions: Functions::default(),
+        }
+    }
+
+    /// Prepares a directory for a backup that starts from the beginning. It must be empty, or hold
+    /// an unfinished backup, which is discarded.
+    pub fn claim(files: &Files) -> Result<(), BackupError> {
+        let path = files.folder();
+        let list = || -> std::io::Result<Vec<_>> { path.read_dir()?.collect() };
+        let found = std::fs::create_dir_all(path).and_then(|()| list());
+        let mut found = found.context(IoSnafu { what: "read", path })?;
+        found.retain(|file| !is_of_disk(file));
+        let has = |starts: &[&str], file: &std::fs::DirEntry| {
+            starts.iter().any(|start| file.file_name().to_string_lossy().starts_with(start))
+        };
+        let is_ours = |file| has(&["begun.", "shard-", "component-", "functions.json"], file);
+        let is_begun = found.iter().any(|file| has(&["begun."], file));
+        ensure!(found.is_empty() || is_begun && found.iter().all(is_ours), NotEmptySnafu { path });
+        // The marker comes first, so that no manifest outlives its files.
+        files.replace(ABANDONED, &[])?;
+        files.remove(BEGUN)?;
+        for file in found.iter().filter(|file| file.file_name() != ABANDONED) {
+            match file.path().is_dir() {
+                true => std::fs::remove_dir_all(file.path())
+                    .context(IoSnafu { what: "remove", path: file.path() })?,
+                false => files.remove(&file.file_name().to_string_lossy())?,
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the manifest of a complete backup; `None`: there is none.
     pub fn find(files: &Files) -> Result<Option<Manifest>, BackupError> {
         let manifest: Option<Manifest> = read(files, COMPLETE)?;
@@ -150,9 +147,16 @@ impl Manifest {
         read(files, BEGUN)
     }
 
+    /// Adds the records of a shard, whose leases the manifest has already.
+    pub fn add(&mut self, shard: u16, records: ShardContent) {
+        let content = self.content.entry(shard).or_default();
+        *content = ShardContent { leases: content.leases.take(), ..records };
+    }
+
     /// Writes what is done so far.
     pub fn save_begun(&self, files: &Files) -> Result<(), BackupError> {
-        write(files, BEGUN, self)
+        write(files, BEGUN, self)?;
+        files.remove(ABANDONED)
     }
 
     /// Makes the backup a complete one.
@@ -193,25 +197,21 @@ impl Manifest {
     }
 }
 
-impl Functions {
-    /// Takes those schedules of an earlier list that were due in a time whose changes are not restored: they must run again.
-    pub fn undo_runs(&mut self, earlier: Vec<ScheduleContent>, lost: RangeInclusive<u64>) {
-        for schedule in earlier.into_iter().filter(|schedule| lost.contains(&schedule.due)) {
-            self.schedules.retain(|it| (&it.name, &it.key) != (&schedule.name, &schedule.key));
-            self.schedules.push(schedule);
-        }
+impl ShardContent {
+    /// Returns the files of the shard.
+    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.records.iter().chain(&self.leases)
     }
+}
 
-    /// Leaves out what names were pointed to later.
-    pub fn up_to(mut self, time: Timestamp) -> Functions {
-        let is_later = |of: &u64| *of > time.get();
-        for name in &mut self.names {
-            let later = name.times.iter().filter(|of| is_later(of)).count();
-            name.history.truncate(name.history.len().saturating_sub(later));
-            name.canary.take_if(|_| is_later(&name.canary_time));
-        }
-        self.names.retain(|name| !name.history.is_empty());
-        self
+impl Part {
+    /// Fails unless the file exists and has its size. Needs no key, and does not read the content.
+    pub fn must_exist(&self, files: &Files) -> Result<(), BackupError> {
+        let path = files.folder().join(&self.file);
+        let size = path.metadata().ok().context(MissingSnafu { path: &path })?.len();
+        let reason = format!("it is {size} bytes long, and was written with {}", self.file_bytes);
+        ensure!(size == self.file_bytes, DamagedSnafu { path, reason });
+        Ok(())
     }
 }
 
@@ -226,54 +226,32 @@ pub fn read<T: DeserializeOwned>(files: &Files, name: &str) -> Result<Option<T>,
     let path = files.folder().join(name);
     let Form { form } = serde_json::from_slice(&text).context(ManifestSnafu { path: &path })?;
     ensure!(form == FORM, FormSnafu { path, form, expected: FORM });
+    let covered = text.len().saturating_sub(64 + CHECKSUM.1.len());
+    let reason = "it differs from its checksum";
+    ensure!(
+        text[covered..] == *checksum(&text[..covered]).as_bytes(),
+        DamagedSnafu { path, reason }
+    );
     serde_json::from_slice(&text).map(Some).context(ManifestSnafu { path })
 }
 
 /// Writes a manifest.
 pub fn write<T: Serialize>(files: &Files, name: &str, manifest: &T) -> Result<(), BackupError> {
-    let text = serde_json::to_vec_pretty(manifest);
-    files.replace(name, &text.context(ManifestSnafu { path: files.folder().join(name) })?)
+    let text = serde_json::to_string_pretty(manifest);
+    let text = text.context(ManifestSnafu { path: files.folder().join(name) })?;
+    let covered = text.strip_suffix("\n}").unwrap_or(&text).to_string() + CHECKSUM.0;
+    let end = checksum(covered.as_bytes());
+    files.replace(name, (covered + &end).as_bytes())
 }
 
-impl ScheduleContent {
-    /// Describes a schedule.
-    pub fn new(name: &Name, schedule: &Schedule) -> ScheduleContent {
-        let Schedule { call, caller, due, every_ms, runs, last: _ } = schedule;
-        ScheduleContent {
-            name: name.to_string(),
-            key: escape(call.key.as_bytes()),
-            component: call.component.to_string(),
-            function: call.function.clone(),
-            args: hex(&call.args),
-            caller: hex(caller.as_bytes()),
-            principal: call.scope.principal.as_deref().cloned(),
-            reach: call.scope.keys.clone(),
-            due: due.get(),
-            every_ms: *every_ms,
-            runs: *runs,
-        }
-    }
+/// Returns the rest of a manifest that begins with `covered`: their SHA-256, and the closing brace.
+fn checksum(covered: &[u8]) -> String {
+    hex(&Sha256::digest(covered)) + CHECKSUM.1
+}
 
-    /// Returns the schedule; `None` if the description makes no sense.
-    pub fn schedule(&self) -> Option<(Name, Schedule)> {
-        let component: ComponentRef = self.component.parse().ok()?;
-        let call = Call {
-            key: Key::new(unescape(&self.key).ok()?).ok()?,
-            component,
-            function: self.function.clone(),
-            args: unhex(&self.args)?.into(),
-            reads: vec![],
-            scope: CallScope {
-                keys: self.reach.clone(),
-                principal: self.principal.clone().map(Box::new),
-                single_tag: false,
-            },
-        };
-        let caller = Caller::new(unhex(&self.caller)?.try_into().ok()?);
-        let (due, every_ms, runs) = (Timestamp::new(self.due), self.every_ms, self.runs);
-        let schedule = Schedule { call, caller, due, every_ms, runs, last: None };
-        Some((Name::new(self.name.as_str()).ok()?, schedule))
-    }
+/// Returns true for the directory that a new file system has at its root.
+pub fn is_of_disk(file: &std::fs::DirEntry) -> bool {
+    file.file_name() == "lost+found"
 }
 
 /// Returns the name of a component's file.

@@ -9,6 +9,7 @@
 //! backup, not by their values. Leaves out the new cluster (`restore.rs`).
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use aspen_core::change::Image;
 use aspen_core::defect::{Defect, is_planted};
@@ -82,8 +83,41 @@ impl ChangedKeys {
 pub struct Read {
     pub totals: Totals,
     pub hash: RecordsHash,
-    /// The revision of each shard; none if the new cluster has another number of shards.
-    pub revisions: BTreeMap<ShardId, Revision>,
+}
+
+/// The revision and the lease number after which a restored cluster continues to count.
+///
+/// The old cluster went on after the backup, and its clients may still hold revisions and leases of
+/// that time. None of them may be valid in the new cluster, so both counters jump, as with etcd's
+/// `--bump-revision`. They jump to a value derived from the clock, so that a second restore of the
+/// same backup also jumps past the first.
+#[derive(Clone, Copy, Debug)]
+pub struct Floors {
+    pub revision: Revision,
+    pub lease: LeaseId,
+}
+
+impl Floors {
+    /// The least jump, for a clock that is wrong: etcd's manual recommends the same.
+    const JUMP: u64 = 1_000_000_000;
+    /// 2026-01-01, in milliseconds since 1970.
+    const EPOCH_MS: u64 = 1_767_225_600_000;
+    /// More than a shard can use. Revisions stay below 2^53 for 285 years, and lease numbers within
+    /// their 48 bits for 89 years.
+    const REVISIONS_PER_MS: u64 = 1_000;
+    const LEASES_PER_MS: u64 = 100;
+
+    /// Returns the floors for a restore of a moment now.
+    pub fn of(moment: &Moment) -> Floors {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let ms = (now as u64).max(moment.time.get()).saturating_sub(Self::EPOCH_MS);
+        let saved = moment.manifest.content.values().map(|shard| shard.revision).max();
+        let revision = saved.unwrap_or(0).saturating_add(Self::JUMP);
+        Floors {
+            revision: Revision::new(revision.max(ms.saturating_mul(Self::REVISIONS_PER_MS))),
+            lease: LeaseId::new(ms.saturating_mul(Self::LEASES_PER_MS).max(Self::JUMP)).number(),
+        }
+    }
 }
 
 /// Takes a part for a shard. Returns false to end the reading.
@@ -95,6 +129,8 @@ pub struct Reader {
     router: ShardRouter,
     /// The cluster has as many shards as before.
     is_same: bool,
+    /// Where the new cluster continues to count.
+    floors: Floors,
     leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
     /// The keys that a lease or a time to live ended soon after the moment, and when.
     ends: HashMap<Key, Timestamp>,
@@ -110,11 +146,23 @@ pub struct Reader {
 
 impl Reader {
     /// Makes a reader for a cluster with the shards of `router`.
-    pub fn new(moment: Moment, router: ShardRouter, sink: PartSink) -> Reader {
+    pub fn new(moment: Moment, router: ShardRouter, floors: Floors, sink: PartSink) -> Reader {
         let is_same = router.shards() == moment.manifest.shards;
         let ends = HashMap::new();
         let (leases, next_lease, renumbered, parts, read) = Default::default();
-        Reader { moment, router, is_same, leases, ends, next_lease, renumbered, parts, sink, read }
+        Reader {
+            moment,
+            router,
+            is_same,
+            floors,
+            leases,
+            ends,
+            next_lease,
+            renumbered,
+            parts,
+            sink,
+            read,
+        }
     }
 
     /// Reads everything.
@@ -140,7 +188,6 @@ impl Reader {
         }
         for (shard, content) in std::mem::take(&mut self.moment.manifest.content) {
             let (shard, mut hash) = (ShardId::new(shard), RecordsHash::default());
-            self.revision(shard, Revision::new(content.revision));
             for part in &content.records {
                 let mut reader = PartReader::open(&self.moment.base, part)?;
                 while let Some((key, record)) = reader.record()? {
@@ -168,20 +215,12 @@ impl Reader {
     }
 
     fn change(&mut self, changed: &mut ChangedKeys, set: SavedSet) -> Result<(), BackupError> {
-        self.revision(set.shard, set.revision);
         for (key, change) in set.changes.into_iter().rev() {
             if let Some(record) = changed.older(&key, change) {
                 self.add(set.shard, key, record)?;
             }
         }
         Ok(())
-    }
-
-    fn revision(&mut self, shard: ShardId, revision: Revision) {
-        if self.is_same {
-            let known = self.read.revisions.entry(shard).or_default();
-            *known = revision.max(*known);
-        }
     }
 
     /// Reads the leases, and sends those that clients know by their ids.
@@ -217,9 +256,10 @@ impl Reader {
         let mut lease =
             (record.lease != LeaseId::NONE).then(|| self.lease(from, &key, record.lease));
         if !self.is_same {
-            (record.create_revision, record.mod_revision) = (Revision::new(1), Revision::new(1));
+            (record.create_revision, record.mod_revision) =
+                (self.floors.revision, self.floors.revision);
             if let Some(lease) = &mut lease {
-                let last = self.next_lease.entry(shard).or_default();
+                let last = self.next_lease.entry(shard).or_insert(self.floors.lease);
                 let mut new = || {
                     *last = last.next();
                     if lease.is_private { *last } else { last.on(shard) }

@@ -12,10 +12,11 @@ use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::Timestamp;
 use snafu::{ResultExt, ensure};
 
-use super::chain::{CHANGES, Segment, numbered, numbers};
+use super::catalog::Functions;
+use super::chain::{CHANGES, Segment, numbered, numbers, readable};
 use super::error::*;
 use super::files::Files;
-use super::manifest::{Functions, Manifest};
+use super::manifest::{Manifest, Part, ShardContent, component_file};
 
 /// The beginning of the names of a followed backup's whole backups.
 pub const BASE: &str = "base-";
@@ -34,28 +35,58 @@ pub struct Moment {
     pub functions: (Files, Functions),
 }
 
-/// Returns a followed backup's complete whole backups, the oldest first. Another backup is its only one.
-pub fn bases(files: &Files) -> Result<Vec<(Files, Manifest)>, BackupError> {
+/// A whole backup: its directory and its manifest.
+pub type Base = (Files, Manifest);
+
+/// Returns the finished whole backups of a followed backup, the oldest first, each with the result
+/// of reading its manifest. Another backup is its only one.
+pub fn all_bases(files: &Files) -> Result<Vec<Result<Base, BackupError>>, BackupError> {
     // The reason why there is none, if there is not even a folder.
     let path = files.folder();
     ensure!(!path.is_file(), ArchiveSnafu { path });
     path.read_dir().context(IoSnafu { what: "read", path })?;
-    if let Some(manifest) = Manifest::find(files)? {
-        return Ok(vec![(files.clone(), manifest)]);
-    }
-    let folders = numbered(files, BASE, "")?;
-    let folders = folders.into_iter().map(|number| files.inside(&format!("{BASE}{number}")));
     let base = |files: Files| Some(Manifest::find(&files).transpose()?.map(|found| (files, found)));
-    folders.filter_map(base).collect()
+    if let Some(only) = base(files.clone()) {
+        return Ok(vec![only]);
+    }
+    let numbers = numbered(files, BASE, "")?.into_iter();
+    Ok(numbers.map(|number| files.inside(&format!("{BASE}{number}"))).filter_map(base).collect())
 }
 
-/// Returns the times of which every moment can be restored, the oldest first: first and last moment of each.
+/// Returns the whole backups that have all their files, the oldest first. Fails if there are only
+/// others.
+pub fn bases(files: &Files) -> Result<Vec<Base>, BackupError> {
+    let complete = |(files, manifest): Base| {
+        let parts = manifest.content.values().flat_map(ShardContent::parts);
+        must_have(&files, parts, &manifest.functions).map(|()| (files, manifest))
+    };
+    let all = all_bases(files)?.into_iter().map(|base| base.and_then(complete));
+    let (good, bad): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
+    if good.is_empty() { bad } else { good }.into_iter().collect()
+}
+
+/// Fails unless each file that a manifest names exists, and has its size where that is known.
+fn must_have<'a>(
+    files: &Files,
+    mut parts: impl Iterator<Item = &'a Part>,
+    functions: &Functions,
+) -> Result<(), BackupError> {
+    parts.try_for_each(|part| part.must_exist(files))?;
+    let components = functions.components.iter().map(|hash| component_file(hash));
+    components.chain(functions.encrypted.clone()).try_for_each(|name| files.must_have(&name))
+}
+
+fn must_be_whole(changes: &Files, segment: &Segment) -> Result<(), BackupError> {
+    must_have(changes, segment.changes.iter().chain(&segment.leases), &segment.functions)
+}
+
+/// Returns the times of which every moment can be restored, the oldest first: first and last moment
+/// of each. A missing or truncated file ends a range. The content of the files is not read.
 pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError> {
     let changes = files.inside(CHANGES);
     let mut runs: Vec<Segment> = vec![];
     let mut last: Option<Segment> = None;
-    for number in numbers(&changes)? {
-        let segment = Segment::read(&changes, number)?;
+    for segment in readable(&changes)?.filter(|it| must_be_whole(&changes, it).is_ok()) {
         match runs.last_mut() {
             Some(run) if last.is_some_and(|last| last.is_before(&segment)) => {
                 run.until = segment.until;
@@ -80,17 +111,29 @@ pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError>
     Ok(ranges.into_iter().map(|(first, last)| (time(first), time(last))).collect())
 }
 
-/// Finds the files for a moment; `None`: the latest.
+/// Adds to the error about one file what can still be restored.
+pub fn with_ranges(files: &Files, error: BackupError) -> BackupError {
+    match ranges(files) {
+        Ok(ranges) if !ranges.is_empty() => BackupError::Partly { source: Box::new(error), ranges },
+        _ => error,
+    }
+}
+
+/// Finds the files for a moment; `None`: the latest. Files that the moment does not need may be
+/// missing or corrupt.
 pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Moment, BackupError> {
     let mut bases = bases(files)?;
     ensure!(!bases.is_empty(), IncompleteSnafu { path: files.folder() });
     let changes = files.inside(CHANGES);
-    let latest = match numbers(&changes)?.last() {
-        Some(number) => Segment::read(&changes, *number)?.until,
-        None => 0,
+    let time = match (to, numbers(&changes)?.last()) {
+        (Some(to), _) => to.get(),
+        (None, last) => {
+            let last = last.map(|number| Segment::read(&changes, *number)).transpose();
+            let last = last.map_err(|error| with_ranges(files, error))?;
+            let times = bases.iter().map(|(_, manifest)| manifest.time);
+            times.chain(last.map(|last| last.until)).max().unwrap_or_default()
+        }
     };
-    let newest = bases.iter().map(|(_, manifest)| manifest.time).max().unwrap_or_default();
-    let time = to.map_or(latest.max(newest), Timestamp::get);
     let no_moment = || match ranges(files) {
         Ok(ranges) => BackupError::NoMoment {
             path: files.folder().into(),
@@ -105,9 +148,14 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Moment, BackupError>
         true => vec![],
         false => between(&changes, manifest.time, time)?.ok_or_else(no_moment)?,
     };
-    let is_same = segments.iter().all(|segment| segment.cluster == manifest.cluster);
-    let reason = "it has changes of another cluster";
-    ensure!(is_same, DamagedSnafu { path: changes.folder(), reason });
+    for segment in &segments {
+        let reason = "it has changes of another cluster";
+        ensure!(
+            segment.cluster == manifest.cluster,
+            DamagedSnafu { path: changes.folder(), reason }
+        );
+        must_be_whole(&changes, segment).map_err(|error| with_ranges(files, error))?;
+    }
     let functions = match segments.first() {
         Some(segment) => (changes.clone(), segment.functions.clone()),
         None => (base.clone(), manifest.functions.clone()),
@@ -118,11 +166,7 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Moment, BackupError>
 /// Returns the segments with all changes after `from` up to `to`, the newest first; `None`: some are missing.
 fn between(files: &Files, from: u64, to: u64) -> Result<Option<Vec<Segment>>, BackupError> {
     let mut needed: Vec<Segment> = vec![];
-    for number in numbers(files)?.into_iter().rev() {
-        let segment = Segment::read(files, number)?;
-        if segment.after >= to {
-            continue;
-        }
+    for segment in readable(files)?.rev().filter(|segment| segment.after < to) {
         let is_next = match needed.last() {
             Some(next) => segment.is_before(next),
             None => segment.until >= to,

@@ -25,7 +25,7 @@ use snafu::ResultExt;
 
 use super::error::*;
 use super::files::{Files, Sink};
-use super::manifest::{Part, hex};
+use super::manifest::{Part, ShardContent, hex};
 
 /// Bytes of a file, when it is not compressed, after which another one begins.
 const PART_BYTES: u64 = 64 << 20;
@@ -110,6 +110,22 @@ impl PartFiles {
     }
 }
 
+impl ShardContent {
+    /// Ends the files with the records of a shard. There is at least one, which marks the shard as
+    /// copied.
+    pub(super) fn of(
+        mut records: PartFiles,
+        hash: impl ToString,
+        revision: u64,
+    ) -> Result<ShardContent, BackupError> {
+        if records.done.is_empty() {
+            records.file()?;
+        }
+        let (records, hash) = (records.finish()?, hash.to_string());
+        Ok(ShardContent { revision, records, hash, leases: None })
+    }
+}
+
 /// A file that is written.
 pub struct PartWriter {
     files: Files,
@@ -126,7 +142,7 @@ impl PartWriter {
         let (file, path) = (files.create(&name)?, files.folder().join(&name));
         // The lowest level: four fifths of the gain for a quarter of the time.
         let file = GzEncoder::new(file, Compression::fast());
-        let part = Part { file: name, entries: 0, bytes: 0, sha256: String::new() };
+        let part = Part { file: name, entries: 0, bytes: 0, sha256: String::new(), file_bytes: 0 };
         Ok(PartWriter { files: files.clone(), path, file, sha: Sha256::new(), part })
     }
 
@@ -152,9 +168,10 @@ impl PartWriter {
     pub fn finish(self) -> Result<Part, BackupError> {
         let PartWriter { files, path, file, sha, part } = self;
         let finished = file.finish().and_then(Sink::finish);
-        finished.context(IoSnafu { what: "write", path })?;
+        let written = finished.and_then(|()| path.metadata());
+        let file_bytes = written.context(IoSnafu { what: "write", path })?.len();
         files.pass_on(&part.file)?;
-        Ok(Part { sha256: hex(&sha.finalize()), ..part })
+        Ok(Part { sha256: hex(&sha.finalize()), file_bytes, ..part })
     }
 }
 

@@ -4,13 +4,15 @@
 //! backup | records and leases -> the first node's log, many parts at a time | read back | settings, components | schedules, last part
 //! ```
 //!
-//! Promises that the node has read back what the backup holds. With as many shards as before, revisions and the ids of leases
-//! are the same as before. With another number all revisions begin anew, and leases have other ids. Leaves out the making of the
-//! node, which must serve nobody yet (`join.rs`).
+//! Guarantees that the node has read back what the backup holds, and that no revision or lease id of
+//! the old cluster is issued again. With as many shards as before, records keep their revisions and
+//! leases. With another number they get new ones. Out of scope: creating the node, which must serve
+//! nobody yet (`join.rs`).
 
 use std::collections::BTreeMap;
 
-use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::access::Policy;
+use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::RestoredPart;
@@ -21,24 +23,23 @@ use futures::stream::{StreamExt, TryStreamExt, unfold};
 use snafu::ensure;
 use tokio::sync::mpsc;
 
+use super::catalog::{Functions, ScheduleContent};
 use super::error::*;
 use super::files::Files;
 use super::functions;
 use super::hash::RecordsHash;
 use super::make::in_background;
-use super::manifest::{Functions, ScheduleContent, Totals};
-use super::merge::Reader;
+use super::manifest::Totals;
+use super::merge::{Floors, Reader};
 use super::moment::{Moment, find};
 use super::part::RECORD_HEAD;
+use crate::print::exact_time;
 
 /// Parts that are on their way into the log.
 const PARTS_AT_ONCE: usize = 8;
 
 /// Parts that are read ahead. The one thread of the simulation reads all parts first.
 const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { PARTS_AT_ONCE };
-
-/// The time after the end of a segment in which its schedules were listed, as a rule, in milliseconds.
-const LISTED_WITHIN_MS: u64 = 1_000;
 
 /// A moment of a backup whose files are found.
 pub struct Restorable {
@@ -51,14 +52,19 @@ impl Restorable {
     pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Restorable, BackupError> {
         let moment = find(files, to)?;
         let (folder, listed) = &moment.functions;
-        let mut functions = functions::decrypt(folder, listed)?.up_to(moment.time);
+        let mut functions = functions::decrypt(folder, listed)?;
+        functions.rewind(moment.time, router_of(&moment)?);
+        functions.drop_unsaved_components();
         if let [last, earlier @ ..] = &moment.segments[..] {
             let before = match earlier.first() {
                 Some(segment) => functions::decrypt(&moment.changes, &segment.functions)?,
                 None => functions::decrypt(&moment.base, &moment.manifest.functions)?,
             };
-            functions
-                .undo_runs(before.schedules, moment.time.get() + 1..=last.until + LISTED_WITHIN_MS);
+            if before.policy != functions.policy && moment.time.get() < last.until {
+                let [from, to] = [last.after, last.until].map(|it| exact_time(Timestamp::new(it)));
+                let line = format!("the access policy is that of {to}; it changed after {from}");
+                functions.differences.push(line);
+            }
         }
         functions::check_schedules(folder, &functions)?;
         Ok(Restorable { moment, functions })
@@ -74,16 +80,24 @@ impl Restorable {
         self.moment.manifest.shards
     }
 
-    /// Returns the router of the saved cluster.
-    fn router(&self) -> Result<ShardRouter, BackupError> {
-        let path = self.moment.base.folder();
-        let router = ShardRouter::new(self.shards());
-        router.or_else(|error| DamagedSnafu { path, reason: error.to_string() }.fail())
+    /// Returns what will differ from the cluster at that moment, as sentences.
+    pub fn differences(&self) -> &[String] {
+        &self.functions.differences
+    }
+
+    /// Returns the number of components that the restore compiles.
+    pub fn components(&self) -> usize {
+        self.functions.mentioned().collect::<std::collections::BTreeSet<_>>().len()
+    }
+
+    /// Returns the access policy that will be restored.
+    pub fn policy(&self) -> &Policy {
+        &self.functions.policy
     }
 
     /// Fails if schedules of one name come from two shards to one: the second would replace the first.
     fn must_keep_schedules(&self, new: ShardRouter) -> Result<(), BackupError> {
-        let (old, shards, mut origins) = (self.router()?, self.shards(), BTreeMap::new());
+        let (old, shards, mut origins) = (router_of(&self.moment)?, self.shards(), BTreeMap::new());
         let schedules = self.functions.schedules.iter().filter_map(ScheduleContent::schedule);
         for (name, schedule) in schedules {
             let key = schedule.call.key.as_bytes();
@@ -95,8 +109,11 @@ impl Restorable {
 
     /// Reads the records as a restore does, and returns their size and hash.
     pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
-        let router = self.router()?;
-        let read = Reader::new(self.moment, router, Box::new(|_, _| true)).read()?;
+        let (files, _) = &self.moment.functions;
+        let mut components = self.functions.components.iter();
+        components.try_for_each(|hash| functions::read_component(files, hash).map(drop))?;
+        let (router, floors) = (router_of(&self.moment)?, Floors::of(&self.moment));
+        let read = Reader::new(self.moment, router, floors, Box::new(|_, _| true)).read()?;
         Ok((read.totals, read.hash))
     }
 
@@ -113,7 +130,8 @@ impl Restorable {
         let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
         let (files, _) = moment.functions.clone();
         let send = move |shard, part| sender.blocking_send((shard, part)).is_ok();
-        let reader = Reader::new(moment, node.router(), Box::new(send));
+        let floors = Floors::of(&moment);
+        let reader = Reader::new(moment, node.router(), floors, Box::new(send));
         let parts =
             unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
         let progress = &progress;
@@ -132,9 +150,15 @@ impl Restorable {
         let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
         ensure!(found == read.hash, DiffersSnafu);
         functions::restore(&files, &functions, node).await?;
-        finish(&functions.schedules, node, is_paused, &read.revisions).await?;
+        finish(&functions.schedules, node, is_paused, floors).await?;
         Ok(found)
     }
+}
+
+/// Returns the router of the saved cluster.
+fn router_of(moment: &Moment) -> Result<ShardRouter, BackupError> {
+    let (router, path) = (ShardRouter::new(moment.manifest.shards), moment.base.folder());
+    router.or_else(|error| DamagedSnafu { path, reason: error.to_string() }.fail())
 }
 
 async fn propose(
@@ -157,15 +181,21 @@ async fn finish(
     schedules: &[ScheduleContent],
     node: &ShardedRaftNode,
     is_paused: bool,
-    revisions: &BTreeMap<ShardId, Revision>,
+    floors: Floors,
 ) -> Result<(), BackupError> {
     for shard in node.router().all() {
         let schedules = schedules.iter().filter_map(ScheduleContent::schedule);
         let schedules = schedules.map(|(name, schedule)| (name, schedule.with_pause(is_paused)));
         let is_here = |key: &Key| node.router().shard(key.as_bytes()) == shard;
         let schedules = schedules.filter(|(_, schedule)| is_here(&schedule.call.key)).collect();
-        let revision = revisions.get(&shard).copied().unwrap_or_default();
-        let part = RestoredPart { revision, schedules, is_last: true, ..RestoredPart::default() };
+        let Floors { revision, lease: last_lease } = floors;
+        let part = RestoredPart {
+            revision,
+            last_lease,
+            schedules,
+            is_last: true,
+            ..RestoredPart::default()
+        };
         propose(node, shard, part).await?;
     }
     Ok(())

@@ -1,6 +1,5 @@
 //! `aspen backup`: everything of a cluster in a folder or a stream, and the check of a backup.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -8,23 +7,22 @@ use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
 use age::x25519::{Identity, Recipient};
-use aspen_client::{Client, Timestamp, text_of};
-use aspen_node::{LogEnd, copy_survivor, log_ends, open_survivor};
-use aspen_store::folder_of;
+use aspen_client::{Client, Timestamp};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::backup::{
-    self, BackupError, Files, FollowEvent, FollowOptions, Keys, RecordsHash, Restorable, Totals,
+    self, BackupError, CheckReport, Files, FollowEvent, FollowOptions, Keys, RecordsHash,
+    Restorable, Totals,
 };
 use crate::commands::backup_bar::Bar;
+use crate::commands::from_node::FromNode;
 use crate::commands::metrics::must_be_free;
 use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
 use crate::metrics::{replace_file, text_of_backup};
 use crate::print::{exact_time, say, size, tell};
-use crate::server::random_cluster;
 
 pub const BACKUP_HELP: &str = "\
 Examples:
@@ -59,8 +57,15 @@ pub struct Copying {
     /// first five minutes while others write much
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub rate: Option<u64>,
-    /// Encrypt the backup: only the holder of the secret key for this public key can read it. Give the option once for
-    /// each holder [default: not encrypted]
+    #[command(flatten)]
+    pub encryption: Encryption,
+}
+
+/// How a backup is encrypted.
+#[derive(Clone, Debug, Args)]
+pub struct Encryption {
+    /// Encrypt the backup for this public key; repeat the option for more keys. A backup that is
+    /// resumed keeps the keys that it began with [default: not encrypted]
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = recipient)]
     pub recipient: Vec<Recipient>,
 }
@@ -70,12 +75,9 @@ pub struct Copying {
 pub enum BackupCommand {
     /// Make a backup that goes on for ever, a few seconds behind: every moment can be restored.
     Follow(Follow),
-    /// Make a backup of the folder of one node, when a majority of the nodes is lost for good.
-    ///
-    /// The node's folder is only read. The backup has everything that this node had. Data that only
-    /// the lost nodes had is gone.
+    /// Recover from the loss of a quorum: make a backup from the data directories that are left.
     FromNode(FromNode),
-    /// Read a backup and compare it with its checksums; needs no cluster.
+    /// Check that a backup restores: read every file, and look for missing ones. Needs no cluster.
     Check(Check),
     /// Make a secret key for encrypted backups, and print its public key. Those of age-keygen do as well.
     NewKey(NewKey),
@@ -106,31 +108,13 @@ pub struct Follow {
     pub json: bool,
 }
 
-/// `aspen backup from-node`
-#[derive(Debug, Args)]
-pub struct FromNode {
-    /// The folder of a node that does not run. --dry-run tells which of several has most.
-    pub data: PathBuf,
-    /// The folder of the backup: a new one.
-    #[arg(required_unless_present = "dry_run")]
-    pub folder: Option<PathBuf>,
-    /// Only tell how far each shard of the node reaches.
-    #[arg(long)]
-    pub dry_run: bool,
-    #[command(flatten)]
-    pub copying: Copying,
-    /// Print time, keys and bytes as JSON.
-    #[arg(long)]
-    pub json: bool,
-}
-
 /// `aspen backup check`
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Check {
     /// The folder of the backup.
     pub folder: PathBuf,
-    /// Also put the records of this moment together, and print their hash: `aspen verify --records --at` prints the cluster's.
+    /// Read only what this moment needs, and print its records hash: `aspen verify --records --at` prints the cluster's.
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub at: Option<u64>,
     /// The file with the secret key of an encrypted backup.
@@ -161,7 +145,7 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
         return stream(client, options).await;
     }
     tokio_real::select! {
-        made = make(client, None, folder, &options.copying, options.json) => made,
+        made = make(client, folder, &options.copying, options.json) => made,
         () = stop_signal() => {
             Err(Failure::Refused { message: "interrupted: the same command goes on".into() })
         }
@@ -176,7 +160,8 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
         return Err(Failure::Usage { message });
     }
     let spool = tempfile::tempdir().map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
-    let (bar, files) = (Bar::new("copied"), options.copying.files(spool.path()).streamed());
+    let (bar, files) =
+        (Bar::new("copied"), options.copying.encryption.files(spool.path()).streamed());
     let manifest = tokio_real::select! {
         made = backup::make(client, &files, options.copying.rate, |size| bar.add(size)) => made.map_err(refused)?,
         () = stop_signal() => {
@@ -191,31 +176,34 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
 }
 
 /// Removes a folder in which threads of a backup may still begin a file each.
-fn remove_spool(folder: &Path) {
+pub fn remove_spool(folder: &Path) {
     let is_filled = |error: std::io::Error| error.kind() == std::io::ErrorKind::DirectoryNotEmpty;
     while std::fs::remove_dir_all(folder).is_err_and(is_filled) {}
 }
 
-fn interrupted() -> Failure {
+/// Returns the failure of a command that leaves nothing after a signal.
+pub fn interrupted() -> Failure {
     Failure::Refused { message: "interrupted: there is no backup".into() }
 }
 
-/// Makes a backup; `cluster` is its name if it is not that of the client's cluster.
 async fn make(
     client: &Client,
-    cluster: Option<u128>,
     folder: &Path,
     copying: &Copying,
     json: bool,
 ) -> Result<(), Failure> {
-    let (bar, files, rate) = (Bar::new("copied"), copying.files(folder), copying.rate);
-    let made = match cluster {
-        None => backup::make(client, &files, rate, |size| bar.add(size)).await,
-        Some(cluster) => backup::make_of(client, cluster, &files, rate, |size| bar.add(size)).await,
-    };
+    let (bar, files) = (Bar::new("copied"), copying.encryption.files(folder));
+    let made = backup::make(client, &files, copying.rate, |size| bar.add(size)).await;
     let manifest = made.map_err(refused)?;
-    let time = Timestamp::new(manifest.time);
-    bar.end("saved", json, manifest.totals(), RecordsHash::of_manifest(&manifest), &[(time, time)])
+    let (time, hash) = (Timestamp::new(manifest.time), RecordsHash::of_manifest(&manifest));
+    bar.end(
+        "saved",
+        json,
+        manifest.totals(),
+        hash,
+        &[(time, time)],
+        &manifest.functions.differences,
+    )
 }
 
 /// Makes a backup that goes on.
@@ -223,17 +211,14 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     keep_files_private();
     let Follow { folder, every, whole_every, keep, metrics_file, copying, json } = options;
     metrics_file.as_deref().map(must_be_free).transpose()?;
-    // Changes restore nothing before the first whole backup.
-    let has_base =
-        Cell::new(backup::ranges(&copying.files(folder)).is_ok_and(|all| !all.is_empty()));
     let (every, base_every, keep, rate) = (*every, *whole_every, *keep, copying.rate);
     let follow = FollowOptions { every, base_every, keep, rate };
     let bar = Bar::new("copied");
     let tell = |followed: FollowEvent<'_>| match followed {
         FollowEvent::Copied(size) => bar.add(size),
-        FollowEvent::Until { time, change_sets } => {
+        FollowEvent::Until { time, change_sets, is_restorable } => {
             bar.bar.set_message(format!("everything up to {} is saved", exact_time(time)));
-            if let Some(file) = metrics_file.as_ref().filter(|_| has_base.get())
+            if let Some(file) = metrics_file.as_ref().filter(|_| is_restorable)
                 && let Err(error) = replace_file(file, &text_of_backup(time))
             {
                 eprintln!("aspen: warning: cannot write {}: {error}", file.display());
@@ -245,7 +230,6 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
             }
         }
         FollowEvent::Base(manifest) => {
-            has_base.set(true);
             let (Totals { keys, bytes }, time) = (manifest.totals(), manifest.time);
             let at = exact_time(Timestamp::new(time));
             let text = format!("whole backup: {keys} keys, {}, as of {at}", size(bytes));
@@ -253,117 +237,28 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
         }
         FollowEvent::Failed(error) => eprintln!("aspen: {error}; trying again"),
     };
-    let Err(error) = backup::follow(client, &copying.files(folder), follow, tell).await;
-    Err(refused(error))
+    let files = copying.encryption.files(folder);
+    backup::follow(client, &files, follow, stop_signal(), tell).await.map_err(refused)
 }
 
-/// Makes a backup of one node's folder, or tells how far its shards reach.
-pub async fn from_node(options: &FromNode) -> Result<(), Failure> {
-    keep_files_private();
-    let (data, folder) = (&options.data, options.folder.as_ref().filter(|_| !options.dry_run));
-    if let Some(folder) = folder {
-        must_be_new(folder, data)?;
-    }
-    // Beside the backup, for there must be room. The copy goes with this value.
-    let near = folder_of(folder.unwrap_or(data));
-    let copy = tempfile::Builder::new().prefix("copy-of-node-").tempdir_in(near);
-    let copy = copy.or_else(|_| tempfile::tempdir()).map_err(|error| refused_at(data, &error))?;
-    let made = tokio_real::select! {
-        made = save_node(options, folder, copy.path()) => made,
-        () = stop_signal() => Err(interrupted()),
-    };
-    if let Some(folder) = folder.filter(|_| made.is_err()) {
-        // It was empty. A part that stays is refused the next time.
-        let _ = std::fs::remove_dir_all(folder);
-    }
-    made
-}
-
-fn must_be_new(folder: &Path, data: &Path) -> Result<(), Failure> {
-    std::fs::create_dir_all(folder).map_err(|error| refused_at(folder, &error))?;
-    let (whole, data) = (folder.canonicalize().ok(), data.canonicalize().ok());
-    let is_inside = whole.zip(data).is_some_and(|(whole, data)| whole.starts_with(data));
-    let is_empty = folder.read_dir().is_ok_and(|mut files| files.next().is_none());
-    match is_empty && !is_inside {
-        true => Ok(()),
-        false => {
-            // Only an empty one goes.
-            let _ = std::fs::remove_dir(folder);
-            Err(refused_at(folder, &"give a new folder, outside of the node's"))
-        }
-    }
-}
-
-async fn save_node(
-    options: &FromNode,
-    folder: Option<&PathBuf>,
-    copy: &Path,
-) -> Result<(), Failure> {
-    let FromNode { data, copying, json, .. } = options;
-    let (from, to, logs_only) = (data.clone(), copy.to_path_buf(), folder.is_none());
-    let copied = tokio_real::task::spawn_blocking(move || copy_survivor(&from, &to, logs_only));
-    copied
-        .await
-        .map_err(|error| refused_at(data, &error))?
-        .map_err(|error| unread(data, &error))?;
-    let ends = log_ends(copy).await.map_err(|error| unread(data, &error))?;
-    let Some(folder) = folder else {
-        return ends.iter().try_for_each(|end| say_end(end, *json));
-    };
-    let latest = ends.iter().filter_map(|end| end.time).max();
-    let latest = latest.map_or("an unknown time".into(), exact_time);
-    eprintln!("aspen: this node has entries up to {latest}; what only the lost nodes had is gone");
-    let store = open_survivor(copy).await.map_err(|error| unread(data, &error))?;
-    // Another node's data must not go on with this backup.
-    let made = make(&store.client(), Some(random_cluster()), folder, copying, *json).await;
-    store.close().await;
-    made
-}
-
-/// Makes a failure of storage's error. Its remedy is for a node whose data others have: here it would be the last copy.
-fn unread(data: &Path, error: &(dyn std::error::Error + 'static)) -> Failure {
-    let text = text_of(error);
-    let message = match text.split_once(": remove th") {
-        None => text,
-        Some((cause, _)) => format!(
-            "{} cannot be read as a whole ({cause}): keep the folder, and try that of another node or an older backup",
-            data.display()
-        ),
-    };
-    Failure::Refused { message }
-}
-
-fn refused_at(path: &Path, error: &dyn std::fmt::Display) -> Failure {
+/// Returns the failure for an error about a path.
+pub fn refused_at(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::Refused { message: format!("{}: {error}", path.display()) }
-}
-
-fn say_end(end: &LogEnd, as_json: bool) -> Result<(), Failure> {
-    let LogEnd { shard, last, time } = end;
-    let json = json!({
-        "shard": shard.get(), "term": last.map(|last| last.0), "last": last.map(|last| last.1),
-        "time_ms": time.map(Timestamp::get),
-    });
-    let text = match last {
-        None => format!("{shard}: no replica"),
-        Some((term, index)) => {
-            let time = time.map_or("an unknown time".into(), exact_time);
-            format!("{shard}: term {term}, entry {index}, of {time}")
-        }
-    };
-    tell(as_json, &text, &json)
 }
 
 /// Checks a backup.
 pub fn check(options: &Check) -> Result<(), Failure> {
     let files = Files::new(&options.folder, secret_keys(options.key_file.as_deref())?);
     let bar = Bar::new("read");
-    let checked = backup::check(&files, |size| bar.add(size)).map_err(refused)?;
     let Some(at) = options.at.map(Timestamp::new) else {
-        return bar.end("good", options.json, checked.totals, checked.hash, &checked.ranges);
+        let CheckReport { totals, hash, ranges, differences, .. } =
+            backup::check(&files, |size| bar.add(size)).map_err(refused)?;
+        return bar.end("good", options.json, totals, hash, &ranges, &differences);
     };
-    let (totals, hash) =
-        Restorable::find(&files, Some(at)).and_then(Restorable::hash).map_err(refused)?;
-    bar.end("good", options.json, totals, Some(hash), &[(at, at)])
+    let moment = Restorable::find(&files, Some(at)).map_err(refused)?;
+    let differences = moment.differences().to_vec();
+    let (totals, hash) = moment.hash().map_err(refused)?;
+    bar.end("good", options.json, totals, Some(hash), &[(at, at)], &differences)
 }
 
 /// Makes a key.
@@ -380,8 +275,9 @@ pub fn new_key(options: &NewKey) -> Result<(), Failure> {
     say(&key.to_public().to_string())
 }
 
-impl Copying {
-    fn files(&self, folder: &Path) -> Files {
+impl Encryption {
+    /// Returns the directory of a backup with these recipients.
+    pub fn files(&self, folder: &Path) -> Files {
         let (recipients, identities) = (self.recipient.clone(), vec![]);
         Files::new(folder, Keys { recipients, identities })
     }

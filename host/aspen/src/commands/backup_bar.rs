@@ -53,8 +53,10 @@ impl Bar {
         Totals { keys, bytes }: Totals,
         hash: Option<RecordsHash>,
         ranges: &[(Timestamp, Timestamp)],
+        differences: &[String],
     ) -> Result<(), Failure> {
         self.bar.finish_and_clear();
+        differences.iter().for_each(|line| eprintln!("aspen: warning: {line}"));
         let seconds = self.begun.elapsed().as_secs_f64();
         let (size, moments) = (size(bytes), moments(ranges));
         let short = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
@@ -67,7 +69,7 @@ impl Bar {
             &text,
             &json!({
                 "keys": keys, "bytes": bytes, "time": time, "moments": ranges, "seconds": seconds,
-                "hash": hash.map(|hash| hash.to_string()),
+                "hash": hash.map(|hash| hash.to_string()), "differences": differences,
             }),
         )
     }

@@ -50,6 +50,9 @@ pub enum Cluster {
         /// The node's number, as `members` shows it.
         #[arg(value_parser = node_number)]
         node: u64,
+        /// Remove a healthy node even if another is down, or none can take its replicas.
+        #[arg(long)]
+        force: bool,
         /// Do not wait until the node is removed.
         #[arg(long)]
         no_wait: bool,
@@ -108,9 +111,12 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
         Cluster::Members { json } => members(client, *json).await,
         Cluster::Status { shards, json } => status(client, *shards, *json).await,
         Cluster::AddNode { address, json } => add(client, address, *json).await,
-        Cluster::RemoveNode { node, no_wait, json } => {
+        Cluster::RemoveNode { node, force, no_wait, json } => {
             let node = NodeId::new(*node);
-            client.remove_node(node).await?;
+            match force {
+                true => client.force_remove_node(node).await?,
+                false => client.remove_node(node).await?,
+            }
             let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
             wait(client, *no_wait, is_gone).await?;
             let text = match no_wait {

@@ -4,6 +4,7 @@
 //! transaction on each shard, and is refused as a whole.
 //! Leaves out atomicity in a cluster that serves: `--data` makes a new cluster, whole or not at all.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -22,6 +23,7 @@ use futures::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
+use crate::commands::keys::INCOMPLETE_EXPORT;
 use crate::commands::serving::{keep_files_private, refused};
 use crate::failure::Failure;
 use crate::join::init_filled;
@@ -69,13 +71,16 @@ const BATCH_BYTES: usize = (TXN_BYTES_MAX - VALUE_BYTES_MAX) / 4;
 
 /// Writes every line; a line that makes no sense ends the import and is named.
 pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
-    report(options, import(client, entries(&options.file)?, options).await?)
+    let leased = Cell::new(0);
+    let done = import(client, entries(&options.file, &leased)?, options).await?;
+    report(options, done, leased.get())
 }
 
 /// Makes a new cluster with every line.
 pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
     keep_files_private();
-    let entries = entries(&options.file)?;
+    let leased = Cell::new(0);
+    let entries = entries(&options.file, &leased)?;
     let fill = async |node: &ShardedRaftNode| {
         let client = node.client().await?;
         tokio_real::select! {
@@ -84,24 +89,30 @@ pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
         }
     };
     let filled = init_filled(data, options.shards, REPLICATION_FACTOR_DEFAULT, fill).await;
-    report(options, filled.map_err(refused)??)?;
+    report(options, filled.map_err(refused)??, leased.get())?;
     eprintln!("start the cluster: aspen node --data {}", data.display());
     Ok(())
 }
 
 /// Returns once the node's disk has failed. A client would go on waiting for another node.
-async fn disk_fails(node: &ShardedRaftNode) -> Failure {
+pub async fn disk_fails(node: &ShardedRaftNode) -> Failure {
     loop {
         if let Some(reason) = node.disk_failure() {
             return Failure::Refused {
-                message: format!("{reason}\nmake room, and run the import again"),
+                message: format!("{reason}\nmake room, and run the command again"),
             };
         }
         tokio_real::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-fn report(options: &Import, (written, existed): (u64, u64)) -> Result<(), Failure> {
+fn report(options: &Import, (written, existed): (u64, u64), leased: u64) -> Result<(), Failure> {
+    if leased > 0 {
+        eprintln!(
+            "aspen: warning: {leased} keys had a lease or a time to live, and now never expire: \
+             `aspen backup` keeps leases"
+        );
+    }
     let text = match options.if_absent {
         true => format!("{written} keys written, {existed} existed"),
         false => format!("{written} keys written"),
@@ -163,12 +174,16 @@ fn read_batch(
     Ok(true)
 }
 
-fn entries(file: &Path) -> Result<Box<dyn Iterator<Item = ParsedLine>>, Failure> {
+fn entries<'a>(
+    file: &Path,
+    leased: &'a Cell<u64>,
+) -> Result<Box<dyn Iterator<Item = ParsedLine> + 'a>, Failure> {
     let read = open(file)?;
     Ok(match file.extension() {
         Some(ending) if ending.eq_ignore_ascii_case("csv") => Box::new(table(read)?),
-        _ => Box::new((1u64..).zip(read.lines()).map(|(number, line)| {
-            let entry = line.map_err(|error| error.to_string()).and_then(|line| parse(&line));
+        _ => Box::new((1u64..).zip(read.lines()).map(move |(number, line)| {
+            let entry =
+                line.map_err(|error| error.to_string()).and_then(|line| parse(&line, leased));
             entry.map_err(|reason| format!("line {number}: {reason}"))
         })),
     })
@@ -207,14 +222,21 @@ fn entry(key: Vec<u8>, value: Vec<u8>) -> ParsedLine {
     Ok(Some((key, Value::new(value).map_err(|error| error.to_string())?)))
 }
 
-/// Reads a line; `None` if it is empty, or the token at the end of a scan.
-fn parse(line: &str) -> ParsedLine {
+/// Reads a line; `None` if it is empty, or the token at the end of a scan. Counts a line with a
+/// lease in `leased`.
+fn parse(line: &str, leased: &Cell<u64>) -> ParsedLine {
     if line.trim().is_empty() {
         return Ok(None);
+    }
+    if line == INCOMPLETE_EXPORT {
+        return Err("the export failed here, so keys are missing".into());
     }
     let line: Json = serde_json::from_str(line).map_err(|error| error.to_string())?;
     if line.get("next").is_some() && line.get("key").is_none() {
         return Ok(None);
+    }
+    if line.get("lease").is_some_and(|lease| !lease.is_null() && *lease != 0) {
+        leased.set(leased.get() + 1);
     }
     let member = |name: &str| {
         let bytes = line.get(name).and_then(bytes);

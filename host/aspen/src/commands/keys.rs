@@ -52,7 +52,8 @@ pub struct Get {
     #[arg(long, conflicts_with = "json")]
     pub raw: bool,
     /// Accept an answer of this age (such as 5s): any replica may give it.
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    /// `any` also reads a replica that was restarted and has found no leader since.
+    #[arg(long, value_name = "TIME", value_parser = max_age)]
     pub stale: Option<Duration>,
     /// Read the key as it was: 10m (so long ago), 2030-01-31T08:00:00Z, or r42 (after revision 42 of its shard).
     #[arg(long, value_name = "MOMENT", conflicts_with = "stale", value_parser = at)]
@@ -75,6 +76,9 @@ pub struct Delete {
     /// Remove every key.
     #[arg(long, conflicts_with_all = ["key", "prefix"])]
     pub all: bool,
+    /// With --prefix or --all: only count the keys and their bytes.
+    #[arg(long, conflicts_with = "key")]
+    pub dry_run: bool,
     /// Print version and revision as JSON; with --prefix the number of keys.
     #[arg(long)]
     pub json: bool,
@@ -102,7 +106,8 @@ pub struct Scan {
     #[arg(long)]
     pub keys_only: bool,
     /// Accept an answer of this age (such as 5s): any replica may give it.
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    /// `any` also reads a replica that was restarted and has found no leader since.
+    #[arg(long, value_name = "TIME", value_parser = max_age)]
     pub stale: Option<Duration>,
     /// Read everything as of one moment, on all shards: pauses writes for some milliseconds.
     /// Without this flag each page is of a moment of its own.
@@ -201,9 +206,12 @@ pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
 
 /// Removes a key, or all that begin alike.
 pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
-    let Delete { key, prefix, all, json } = options;
+    let Delete { key, prefix, all, dry_run, json } = options;
     if let Some(range) = prefix.clone().or_else(|| all.then(KeyRange::all)) {
-        return delete_range(client, range, *json).await;
+        return match dry_run {
+            true => count_range(client, range, *json).await,
+            false => delete_range(client, range, *json).await,
+        };
     }
     let Some(key) = key else { return Ok(()) };
     let written = client.delete(key.as_bytes()).await?;
@@ -211,6 +219,28 @@ pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
         return Err(Failure::NotFound { message: format!("{key}: not found") });
     }
     tell_written(*json, "deleted ", key, &written)
+}
+
+/// The last line of an export that has failed.
+pub const INCOMPLETE_EXPORT: &str = "incomplete export";
+
+/// Reads the age that a stale read allows: a duration, or `any`.
+fn max_age(text: &str) -> Result<Duration, String> {
+    if text == "any" { Ok(Duration::MAX) } else { duration(text) }
+}
+
+/// Prints what a deletion of a range would remove.
+async fn count_range(client: &Client, range: KeyRange, as_json: bool) -> Result<(), Failure> {
+    let mut scan = client.scan_stream(range, ScanOptions::default()).await?;
+    let (mut keys, mut bytes) = (0, 0);
+    while let Some(items) = scan.next_page().await? {
+        for Item { key, record } in items {
+            keys += 1;
+            bytes += (key.as_bytes().len() + record.value.as_bytes().len()) as u64;
+        }
+    }
+    let text = format!("{keys} keys would be removed, {}", crate::print::size(bytes));
+    tell(as_json, &text, &json!({ "would_remove": keys, "bytes": bytes }))
 }
 
 /// Reads a prefix that a script did not leave empty by mistake.
@@ -230,7 +260,7 @@ async fn delete_range(client: &Client, range: KeyRange, as_json: bool) -> Result
     let unfinished = InterruptionNotice(&bar);
     let removed = tokio_real::select! {
         removed = client.delete_range(range, |keys| bar.inc(keys)) => removed?,
-        _ = tokio_real::signal::ctrl_c() => {
+        () = crate::commands::serving::stop_signal() => {
             return Err(Failure::Refused { message: "interrupted".into() });
         }
     };
@@ -289,11 +319,19 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
         );
     }
     let (consistent, json) = (at.is_none(), !csv);
-    scan(
-        client,
-        &Scan { prefix, limit, reverse, keys_only, stale, consistent, at, token, json, csv },
-    )
-    .await
+    let options =
+        Scan { prefix, limit, reverse, keys_only, stale, consistent, at, token, json, csv };
+    let exported = tokio_real::select! {
+        exported = scan(client, &options) => exported,
+        () = crate::commands::serving::stop_signal() => {
+            Err(Failure::Refused { message: "interrupted".into() })
+        }
+    };
+    if exported.is_err() {
+        // This is neither JSON nor a row of two columns, so `aspen import` fails on it.
+        let _ = crate::print::say(INCOMPLETE_EXPORT);
+    }
+    exported
 }
 
 fn read_token(text: &str) -> Result<ScanToken, Failure> {

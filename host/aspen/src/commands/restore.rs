@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::backup::{Files, Restorable};
 use crate::commands::backup::{BACKUP_HELP, refused, secret_keys};
 use crate::commands::backup_bar::Bar;
+use crate::commands::import::disk_fails;
 use crate::commands::serving::{self, compile_apart, keep_files_private};
 use crate::commands::values::past;
 use crate::failure::Failure;
@@ -40,7 +41,7 @@ pub struct Restore {
     /// The file with the secret key of an encrypted backup.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// Shards of the new cluster (1 to 256). With another number than before all revisions begin anew
+    /// Shards of the new cluster (1 to 256). With another number than before all keys get new revisions
     /// [default: as before]
     #[arg(long)]
     pub shards: Option<u16>,
@@ -75,13 +76,21 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let files = Files::new(folder, secret_keys(key_file.as_deref())?);
     let moment = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
     let (bar, time, before) = (Bar::new("restored"), moment.time(), moment.shards());
-    let fill =
-        async |node: &ShardedRaftNode| moment.restore(node, *paused, |size| bar.add(size)).await;
+    let (differences, policy) = (moment.differences().to_vec(), moment.policy().clone());
+    if moment.components() > 0 && !json {
+        eprintln!("components to compile: {}; a large one takes a minute", moment.components());
+    }
+    let fill = async |node: &ShardedRaftNode| {
+        tokio_real::select! {
+            biased;
+            failure = disk_fails(node) => Err(failure),
+            hash = moment.restore(node, *paused, |size| bar.add(size)) => hash.map_err(refused),
+        }
+    };
     let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill)
         .await
-        .map_err(serving::refused)?
-        .map_err(refused)?;
-    bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)])?;
+        .map_err(serving::refused)??;
+    bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)], &differences)?;
     if shards.is_some_and(|shards| shards != before) {
         eprintln!(
             "the backup has {before} shards: revisions, ids of leases and the records hash are new"
@@ -89,9 +98,17 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     }
     if !json {
         eprintln!("start the cluster: aspen node --data {}", data.display());
-        eprintln!(
-            "its ticket may do everything: the access list and budgets are not a part of backups"
-        );
+        let principals = policy.principals.iter().map(|(name, roles)| {
+            let roles: Vec<&str> = roles.iter().map(|role| role.as_str()).collect();
+            format!("{name} ({})", roles.join(", "))
+        });
+        match principals.collect::<Vec<_>>().join(", ") {
+            none if none.is_empty() => eprintln!("its ticket may do everything"),
+            all => eprintln!(
+                "the access policy is restored, and the new ticket is its administrator; issue new \
+                 credentials (`aspen access add`) for: {all}"
+            ),
+        }
         eprintln!(
             "{}consumers wait for `aspen unpause`",
             if *paused { "schedules and " } else { "" }

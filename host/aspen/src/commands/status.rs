@@ -20,7 +20,8 @@
 //! With `--json` every replica of every node is printed, as it sees itself, with the horizon that the shard's leader tells.
 
 use std::io::IsTerminal;
-use std::time::{Duration, Instant};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use aspen_client::{ChangeLogStatus, Client, PeerAddr, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
@@ -29,11 +30,13 @@ use clap::Args;
 use serde_json::{Value as Json, json};
 use tokio_real::time::{sleep, timeout};
 
-use crate::commands::connect::{Answers, answers, one_look};
-use crate::commands::diagnosis::Diagnosis;
+use crate::commands::connect::{answers, one_look};
 use crate::commands::disk_use;
+use crate::commands::metrics::must_be_free;
 use crate::commands::values::interval;
 use crate::failure::Failure;
+use crate::health::{CHECKS, Check, Diagnosis, Observation};
+use crate::metrics::{replace_file, text_of_checks};
 use crate::print::{say, size, time};
 
 /// `aspen status`
@@ -51,19 +54,20 @@ pub struct Status {
     /// With --json: print the room that each node takes on its disk instead.
     #[arg(long, requires = "json")]
     pub disk: bool,
+    /// Also write the result of each check to this file, for node_exporter's textfile collector.
+    #[arg(long, value_name = "FILE", conflicts_with = "disk")]
+    pub metrics_file: Option<PathBuf>,
 }
 
 /// Shards that are shown without `--shards`: as many as fit a screen.
 const SHARDS_SHOWN: usize = 16;
 
-/// The time for which a shard without a leader is looked at again: an election takes as long, with many shards.
-const ELECTION_WAIT: Duration = Duration::from_secs(4);
-
-/// The interval of these looks.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The time that leaders have to report the extent of their change logs.
+const HORIZON_WAIT: Duration = Duration::from_secs(4);
 
 /// Prints the status, once or again and again.
 pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
+    options.metrics_file.as_deref().map(must_be_free).transpose()?;
     let Some(every) = options.watch else { return look(client, options).await };
     loop {
         if std::io::stdout().is_terminal() {
@@ -86,14 +90,19 @@ async fn look(client: &Client, options: &Status) -> Result<(), Failure> {
     if options.disk {
         return disk_use::print_json(client).await;
     }
-    let (info, asked) = settled(client).await?;
-    let nodes = asked.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
-    let diagnosis = Diagnosis { info: &info, nodes };
+    let observed = observe(client).await;
+    if let Some(file) = &options.metrics_file {
+        write_metrics(file, observed.as_ref().ok().map(Observation::diagnosis).as_ref());
+    }
+    let observation = observed?;
+    let (diagnosis, info, asked) =
+        (observation.diagnosis(), &observation.info, &observation.answers);
     let logs = change_logs(client, &diagnosis).await;
     match options.json {
         true => {
-            let json = |answer| answer_json(&info, &logs, answer);
+            let json = |answer| answer_json(info, &logs, answer);
             say(&json!(asked.iter().flat_map(json).collect::<Vec<_>>()).to_string())?;
+            diagnosis.problems().iter().for_each(|problem| eprintln!("aspen: {problem}"));
         }
         false => {
             print(&diagnosis, options.shards)?;
@@ -111,25 +120,29 @@ async fn look(client: &Client, options: &Status) -> Result<(), Failure> {
     }
 }
 
-/// Asks every node for its status, again while a shard may be electing a leader.
-pub async fn settled(client: &Client) -> Result<(ClusterInfo, Answers<NodeStatus>), Failure> {
-    let until = Instant::now() + ELECTION_WAIT;
-    loop {
-        let (info, asked) = (client.cluster().await?, answers(client.status().await)?);
-        let nodes = asked.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
-        if !(Diagnosis { info: &info, nodes }).may_elect() || Instant::now() >= until {
-            return Ok((info, asked));
-        }
-        sleep(LOOK_EVERY).await;
+/// Observes the cluster. Fails if no node answers.
+pub async fn observe(client: &Client) -> Result<Observation, Failure> {
+    let mut observation = Observation::of(client).await?;
+    observation.answers = answers(observation.answers)?;
+    Ok(observation)
+}
+
+/// Writes the number of problems of each check. The check `reachable` fails if no node answers.
+fn write_metrics(file: &Path, diagnosis: Option<&Diagnosis<'_>>) {
+    let count = |check: &Check| Some((check.name, (check.find)(diagnosis?).len()));
+    let reachable = ("reachable", usize::from(diagnosis.is_none()));
+    let text = text_of_checks([reachable].into_iter().chain(CHECKS.iter().filter_map(count)));
+    if let Err(error) = replace_file(file, &text) {
+        eprintln!("aspen: warning: cannot write {}: {error}", file.display());
     }
 }
 
 /// Prints the problems and the tables.
 fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
-    let Diagnosis { info, nodes } = diagnosis;
+    let nodes = &diagnosis.nodes;
     let problems = diagnosis.problems();
     if problems.is_empty() {
-        say(&format!("all is well: nodes {}, shards {}", nodes.len(), info.shards))?;
+        say(&diagnosis.all_is_well())?;
     }
     problems.iter().try_for_each(|problem| say(problem))?;
     say("\nnode   leads  replicas  applied/s       size")?;
@@ -169,7 +182,7 @@ async fn change_logs(
     if !diagnosis.problems().is_empty() {
         return vec![];
     }
-    let Ok(Ok(logs)) = timeout(ELECTION_WAIT, client.change_logs()).await else { return vec![] };
+    let Ok(Ok(logs)) = timeout(HORIZON_WAIT, client.change_logs()).await else { return vec![] };
     logs
 }
 

@@ -95,7 +95,7 @@ async fn records(client: &Client, options: &Verify) -> Result<(), Failure> {
         None => client.mark(KeyRange::all()).await?.time,
     };
     let hash = RecordsHash::of_cluster(client, Some(time), |size| bar.add(size)).await?;
-    bar.end("read", options.json, bar.done(), Some(hash), &[(time, time)])
+    bar.end("read", options.json, bar.done(), Some(hash), &[(time, time)], &[])
 }
 
 /// Returns a failure if a replica differs, is damaged, or could not be asked.

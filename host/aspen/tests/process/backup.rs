@@ -112,8 +112,11 @@ fn process_backup_brings_everything_back() {
     assert_eq!(ok(&same, &["call", "bank", "balance", "ada", "--key", "account/ada"]), "7");
     assert!(ok(&same, &["schedules"]).contains("later"));
     ok(&same, &["verify"]);
-    let revision = |dir: &Path| ok(dir, &["put", "k1", "after", "--json"]);
-    assert_eq!(revision(&same), revision(&node.dir), "the numbers go on where they were");
+    let version = |dir: &Path| {
+        let written = ok(dir, &["put", "k1", "after", "--json"]);
+        written.parse::<serde_json::Value>().unwrap()["version"].take()
+    };
+    assert_eq!(version(&same), version(&node.dir), "versions continue where they were");
 
     // With another number of shards everything but the revisions and leases is the same.
     let other = at("other");
@@ -166,7 +169,10 @@ pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in from.read_dir().unwrap() {
         let file = file.unwrap();
-        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+        match file.path().is_dir() {
+            true => copy(&file.path(), &to.join(file.file_name())),
+            false => drop(std::fs::copy(file.path(), to.join(file.file_name())).unwrap()),
+        }
     }
 }
 
@@ -202,7 +208,11 @@ fn process_backup_that_is_damaged_is_named_and_makes_no_cluster() {
         let (code, _, errors) = run(&bad, &["restore", path(&bad), "--data", path(&data)]);
         assert!(code == 1 && errors.contains(file), "{name}: {errors}");
         let started = Server::try_start(&["node", "--data", path(&data)]).err().unwrap();
-        assert!(started.contains("was not restored to the end"), "{name}: {started}");
+        // A file of the wrong size is found before the restore begins.
+        let has_size = bad.join(file).metadata().map(|it| it.len()).ok()
+            == Some(first.join(file).metadata().unwrap().len());
+        let refusal = if has_size { "was not restored to the end" } else { "holds no Aspen node" };
+        assert!(started.contains(refusal), "{name}: {started}");
     }
     std::fs::remove_file(first.join("manifest.json")).unwrap();
     let (code, _, errors) = run(&first, &["backup", "check", path(&first)]);

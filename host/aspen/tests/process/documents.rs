@@ -43,6 +43,54 @@ fn process_documents_security_runs_as_printed() {
     run("docs/security.md", CLUSTER);
 }
 
+/// Starts `$nodes` nodes with one key. `stop N` kills a node, and `follow` starts a backup.
+const DRILL: &str = r#"export ASPEN_CONNECT=n1
+stop() { kill -9 "${pid[$1]}"; wait "${pid[$1]}" || true; }
+start() { n=$1; shift; aspen node --data "n$n" --listen "127.0.0.1:400$n" "$@" > "out$n" & pid[$n]=$!
+  until grep -qs ready "out$n"; do sleep 0.1; done; }
+saved() { before=$(date -u +%FT%T.%3NZ); until aspen backup check all --at "$before"; do sleep 0.2; done; }
+follow() { aspen backup follow all --every 200ms & pid[0]=$!; until aspen backup check all; do sleep 0.2; done; }
+start 1 --init --shards 4
+for n in $(seq 2 "$nodes"); do start "$n" --join n1/ticket; done
+aspen cluster rebalance
+aspen put important data
+until aspen status; do sleep 0.2; done
+"#;
+
+/// Causes a disaster, and follows its runbook.
+fn drill(page: &str, nodes: u8, disaster: &str) {
+    run(&format!("docs/runbooks/{page}.md"), &format!("nodes={nodes}\n{DRILL}{disaster}\n"));
+}
+
+#[test]
+fn process_runbook_for_a_lost_node_runs_as_printed() {
+    drill("lost-node", 3, "stop 3");
+}
+
+#[test]
+fn process_runbook_for_a_lost_quorum_runs_as_printed() {
+    drill("lost-quorum", 5, "for n in 5 4 3 2 1; do stop $n; done");
+}
+
+#[test]
+fn process_runbook_for_a_restored_directory_runs_as_printed() {
+    let disaster = "stop 3; cp -a n3 older; rm out3; start 3; aspen put k v; aspen verify
+        stop 3; aspen put k w; rm -r n3; mv older n3";
+    drill("restored-directory", 3, disaster);
+}
+
+#[test]
+fn process_runbook_for_an_accidental_change_runs_as_printed() {
+    drill("accidental-change", 1, "follow; saved; aspen delete --all");
+}
+
+#[test]
+fn process_runbook_for_a_corrupt_backup_runs_as_printed() {
+    let disaster = "follow; saved; good=$before; aspen put k v; saved; stop 0; before=$good
+        rm \"$(ls -t all/changes/*.changes.gz | head -1)\"";
+    drill("corrupt-backup", 1, disaster);
+}
+
 /// The pages that are run are named by hand: here, and in `tests/documents/build.rs`.
 #[test]
 fn process_documents_with_blocks_are_all_run() {
@@ -75,11 +123,11 @@ fn run(page: &str, before: &str) {
     // Loopback has 16 million addresses: the ports of the pages are free on one of this process's own.
     let id = std::process::id();
     let own = format!("127.{}.{}.{}", 1 + (id >> 16) % 254, (id >> 8) % 256, 1 + id % 254);
-    let script = script.replace("127.0.0.1", &own);
+    let script = (before.to_string() + &script).replace("127.0.0.1", &own);
 
     let folder = tempfile::tempdir().unwrap();
     let mut bash = Command::new("bash");
-    bash.arg("-c").arg([PRELUDE, before, &script].concat()).current_dir(folder.path());
+    bash.arg("-c").arg([PRELUDE, &script].concat()).current_dir(folder.path());
     for (name, _) in std::env::vars_os() {
         // The settings that an outer cargo gives its tests are not those of a reader.
         if name.to_string_lossy().starts_with("CARGO") && name != "CARGO_HOME" {

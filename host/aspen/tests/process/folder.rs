@@ -26,7 +26,7 @@ fn process_folder_of_a_removed_node_is_refused() {
     Server::start(&join).interrupt();
     copy(&second, &old);
     let server = Server::start(&join);
-    let (code, _, errors) = run(&first, &["cluster", "remove-node", "2"]);
+    let (code, _, errors) = run(&first, &["cluster", "remove-node", "2", "--force"]);
     assert_eq!(code, 0, "{errors}");
     server.interrupt();
     let expect = "aspen: node n2 was removed from its cluster: join with an empty folder";

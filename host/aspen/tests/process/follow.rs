@@ -15,13 +15,13 @@ use crate::server::{aspen, path, run};
 use crate::txn::Node;
 
 /// A process that follows a cluster. It is killed when it is dropped.
-struct Follower {
+pub struct Follower {
     process: Child,
     lines: Receiver<Json>,
 }
 
 impl Follower {
-    fn start(node: &Node, folder: &Path, options: &[&str]) -> Follower {
+    pub fn start(node: &Node, folder: &Path, options: &[&str]) -> Follower {
         let mut command = aspen(&node.dir);
         command.args(["backup", "follow", path(folder), "--json"]);
         if !options.contains(&"--every") {
@@ -39,13 +39,20 @@ impl Follower {
     }
 
     /// Waits until everything up to a moment is saved.
-    fn until(&self, time: Timestamp) {
+    pub fn until(&self, time: Timestamp) {
         while self.lines.recv().unwrap()["until"].as_u64().is_none_or(|until| until < time.get()) {}
     }
 
     /// Waits for a whole backup.
-    fn whole(&self) {
+    pub fn whole(&self) {
         while self.lines.recv().unwrap()["keys"].is_null() {}
+    }
+
+    /// Sends SIGTERM, and expects a clean exit.
+    pub fn terminate(mut self) {
+        let id = self.process.id().to_string();
+        assert!(std::process::Command::new("kill").arg(id).status().unwrap().success());
+        assert!(self.process.wait().unwrap().success());
     }
 
     /// Kills the process at a random moment, in the background.
@@ -82,7 +89,7 @@ impl Drop for Follower {
 }
 
 /// Returns a moment, and what `aspen scan --json` prints as of it.
-fn moment(node: &Node) -> (Timestamp, String) {
+pub fn moment(node: &Node) -> (Timestamp, String) {
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     let runtime = tokio_real::runtime::Runtime::new().unwrap();
     let time = runtime.block_on(async {
@@ -95,7 +102,7 @@ fn moment(node: &Node) -> (Timestamp, String) {
     (time, then)
 }
 
-fn text(time: Timestamp) -> String {
+pub fn text(time: Timestamp) -> String {
     aspen::print::exact_time(time)
 }
 
@@ -248,7 +255,7 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     let (before, _) = moment(&node);
     let follower = Follower::start(&node, &backup, &[]);
     follower.whole();
-    refused(&node.dir, &["backup", "follow", path(&backup)], "another `aspen backup follow`");
+    refused(&node.dir, &["backup", "follow", path(&backup)], "another `aspen backup` writes");
     let mut times = vec![];
     for value in 0..3 {
         node.ok(&["put", "k", &value.to_string()]);
@@ -305,7 +312,7 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
     let begun = backup.with_file_name("begun");
     copy(&backup.join("base-1"), &begun);
     std::fs::rename(begun.join("manifest.json"), begun.join("begun.json")).unwrap();
-    refused(&other.dir, &["backup", path(&begun)], "another cluster that was not finished");
+    refused(&other.dir, &["backup", path(&begun)], "a backup of another cluster");
 
     // Every restore reads the newest segment.
     let name = |number: u64| format!("changes/segment-{number}.json");

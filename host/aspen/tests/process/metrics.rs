@@ -129,7 +129,9 @@ fn process_metrics_of_alerts_and_dashboard_exist() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("node");
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);
-    let text = aspen::metrics::text_of_backup(Default::default()) + &run(&dir, &["metrics"]).1;
+    let text = aspen::metrics::text_of_backup(Default::default())
+        + &aspen::metrics::text_of_checks([("quorum", 0)].into_iter())
+        + &run(&dir, &["metrics"]).1;
     server.interrupt();
     let known = families(&text);
     let read = |name: &str| std::fs::read_to_string(Path::new(MONITORING).join(name)).unwrap();

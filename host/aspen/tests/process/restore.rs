@@ -7,6 +7,7 @@ use std::process::Stdio;
 use aspen_client::{Client, Consumer, ConsumerError, KeyRange, WatchFrom};
 use aspen_tests::guests::{component, padded};
 use serde_json::{Value as Json, json};
+use sha2::{Digest, Sha256};
 
 use crate::backup::ok;
 use crate::server::Server;
@@ -53,7 +54,7 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
         let part = shard["records"][0].clone();
         shard["records"] = json!([part, part]);
     }
-    std::fs::write(&file, twice.to_string()).unwrap();
+    std::fs::write(&file, with_checksum(twice)).unwrap();
     node.fails(&format!("backup check {backup}"), 1, "does not belong there");
     let restore = format!("restore {backup} --data {}", node.file("never"));
     node.fails(&restore, 1, "have another hash");
@@ -64,7 +65,7 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
         (json!("no manifest"), "manifest.json is damaged: invalid type"),
         (json!({ "form": 1 }), "manifest.json is damaged: missing field"),
     ] {
-        std::fs::write(&file, manifest.to_string()).unwrap();
+        std::fs::write(&file, with_checksum(manifest)).unwrap();
         node.fails(&format!("backup check {backup}"), 1, words);
         node.fails(&restore, 1, words);
     }
@@ -82,7 +83,7 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     let file = node.file("backup/manifest.json");
     let mut manifest: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
     manifest["schedules"][0]["due"] = json!(manifest["time"].as_u64().unwrap() - 3_600_000);
-    std::fs::write(&file, manifest.to_string()).unwrap();
+    std::fs::write(&file, with_checksum(manifest.clone())).unwrap();
 
     let new = Node::restore(&format!("{backup} --paused")).crash();
     let has_run = |name: &str| while new.does("schedules").contains(name) {};
@@ -116,7 +117,7 @@ fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
         });
         let mut edited = manifest.clone();
         edited["schedules"] = Json::Array(changed.collect());
-        std::fs::write(node.file("backup/manifest.json"), edited.to_string()).unwrap();
+        std::fs::write(node.file("backup/manifest.json"), with_checksum(edited)).unwrap();
     };
     // Both shards have some of these keys.
     save_with_schedules("key", &["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"]);
@@ -213,4 +214,13 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     ok(data, &["delete", "k7"]);
     assert_eq!(ok(data, &["import", &file, "--if-absent"]), "1 keys written, 1504 existed");
     assert_eq!(ok(data, &["get", "k7"]), "7");
+}
+
+/// Returns the text of an edited manifest, with the checksum that docs/backup-format.md describes.
+fn with_checksum(mut manifest: Json) -> String {
+    let Some(members) = manifest.as_object_mut() else { return manifest.to_string() };
+    members.remove("checksum");
+    let covered = manifest.to_string().strip_suffix('}').unwrap().to_string() + ",\"checksum\":\"";
+    let sum = data_encoding::HEXLOWER.encode(&Sha256::digest(&covered));
+    covered + &sum + "\"\n}\n"
 }

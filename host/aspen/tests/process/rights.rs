@@ -167,7 +167,7 @@ fn process_invitation_lets_one_node_in_once() {
     let _third = join("n3", &named).unwrap();
 
     // The disk of a removed node has its key and its ticket.
-    assert_eq!(node.run(&["cluster", "remove-node", "2"]).0, 0);
+    assert_eq!(node.run(&["cluster", "remove-node", "2", "--force"]).0, 0);
     second.kill();
     std::fs::create_dir(node.file("again")).unwrap();
     std::fs::copy(node.file("n2/node.key"), node.file("again/node.key")).unwrap();

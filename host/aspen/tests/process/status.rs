@@ -43,7 +43,7 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     assert!(times[7] < Duration::from_secs(1), "{times:?}");
 
     second.kill();
-    let wrong = "no majority for s0 s1, so nothing is served there: start n2 and n3 again\n";
+    let wrong = "no majority for s0 s1 and the system group, so nothing is served there: start n2 and n3 again\n";
     // n1 may lead until its lease is over, for half a second.
     let end = Instant::now() + Duration::from_secs(60);
     while !run(first, &["status"]).1.starts_with(wrong) {

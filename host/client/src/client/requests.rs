@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use aspen_core::codec::decode;
 use aspen_core::ids::{RequestId, ShardId};
-use aspen_core::protocol::{Command, Consistency, Outcome, Request, Response};
+use aspen_core::protocol::{Command, Consistency, ErrorReply, Outcome, Request, Response};
 use aspen_core::refusal::Refusal;
 use snafu::{OptionExt, ensure};
+use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::error::*;
@@ -112,8 +113,19 @@ impl Client {
     }
 
     async fn session(&self, shard: ShardId) -> Result<Arc<Session>, RequestError> {
-        let mut sessions = self.inner.sessions.lock().await;
-        if let Some(session) = sessions.get(&shard) {
+        let refused = || ErrorReply::NotFound { what: format!("shard {shard}") };
+        let slot = self.inner.sessions.get(&shard);
+        let slot = slot.ok_or_else(|| RequestError::Refused { refused: refused() })?;
+        let mut slot = match slot.try_lock() {
+            Ok(slot) => slot,
+            // Otherwise the requests to a dead shard would time out one after the other.
+            Err(_) => {
+                let (waited, last) = (self.link().limit(), format!("{shard} opens no session"));
+                let locked = Box::pin(timeout(waited, slot.lock())).await;
+                locked.ok().context(UnreachableSnafu { waited, last })?
+            }
+        };
+        if let Some(session) = &*slot {
             return Ok(session.clone());
         }
         let request = Request::Write { shard, request: None, command: Command::OpenSession };
@@ -122,15 +134,12 @@ impl Client {
         else {
             return ProtocolSnafu.fail();
         };
-        let session = Session::new(session);
-        sessions.insert(shard, session.clone());
-        Ok(session)
+        Ok(slot.insert(Session::new(session)).clone())
     }
 
     async fn drop_session(&self, shard: ShardId, expired: &Arc<Session>) {
-        let mut sessions = self.inner.sessions.lock().await;
-        if sessions.get(&shard).is_some_and(|current| Arc::ptr_eq(current, expired)) {
-            sessions.remove(&shard);
+        if let Some(slot) = self.inner.sessions.get(&shard) {
+            slot.lock().await.take_if(|current| Arc::ptr_eq(current, expired));
         }
     }
 }

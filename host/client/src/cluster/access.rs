@@ -6,7 +6,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
+use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Policy, Signature};
 use aspen_core::ids::NodeId;
 use aspen_core::key::Pattern;
 use aspen_core::protocol::{BudgetUsage, ClientUsage, Request, Response};
@@ -20,6 +20,14 @@ use crate::error::*;
 const CHANGE_TAKES: Duration = Duration::from_secs(20);
 
 impl Client {
+    /// Returns the access policy, as a backup holds it. Needs the permission `backup`.
+    pub async fn policy(&self) -> Result<Policy, RequestError> {
+        match self.link().ask_any_at_length(Duration::ZERO, &Request::Policy).await? {
+            Response::Policy(policy) => Ok(*policy),
+            _ => ProtocolSnafu.fail(),
+        }
+    }
+
     /// Returns the access list and its epoch; a client that is no administrator gets its own part. Epoch 0: there is no
     /// list yet, and every ticket of the cluster is an administrator's.
     pub async fn access(&self) -> Result<(u64, AccessList), RequestError> {

@@ -27,9 +27,14 @@ impl Client {
     }
 
     /// Moves the replicas of a node to other nodes, as far as others can take them, and then removes the
-    /// node.
+    /// node. Refused for a healthy node while another is down, or if no node can take its replicas.
     pub async fn remove_node(&self, node: NodeId) -> Result<(), RequestError> {
-        self.place(PlacementChange::RemoveNode { node }).await.map(|_| ())
+        self.place(PlacementChange::RemoveNode { node, force: false }).await.map(|_| ())
+    }
+
+    /// As [`Self::remove_node`], even if it lowers the fault tolerance. Each shard must keep a quorum.
+    pub async fn force_remove_node(&self, node: NodeId) -> Result<(), RequestError> {
+        self.place(PlacementChange::RemoveNode { node, force: true }).await.map(|_| ())
     }
 
     /// Moves a replica of a shard to the node `to`; from the fullest node, if `from` is `None`.

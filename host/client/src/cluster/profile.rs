@@ -79,7 +79,7 @@ mod tests {
 
     fn node(id: u64, profiles: &[u32]) -> NodeStatus {
         let profiles = profiles.iter().copied().map(ProfileId::new).collect();
-        NodeStatus { node: NodeId::new(id), shards: vec![], profiles }
+        NodeStatus { node: NodeId::new(id), profiles, ..NodeStatus::default() }
     }
 
     #[test]

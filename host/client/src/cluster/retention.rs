@@ -1,8 +1,8 @@
 //! The retention of changes: how long every shard keeps them.
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::protocol::{Command, Request, Response};
-use aspen_core::state::{ChangeLogStatus, Retention};
+use aspen_core::state::{CatalogChange, ChangeLogStatus, Retention};
 
 use crate::client::Client;
 use crate::error::*;
@@ -24,5 +24,18 @@ impl Client {
             }
         })
         .await
+    }
+
+    /// Returns the changes of a shard's aliases, schedules, quotas and retention that are later
+    /// than `after`, the oldest first. Needs the permission `backup`.
+    pub async fn catalog_log(
+        &self,
+        shard: ShardId,
+        after: Timestamp,
+    ) -> Result<Vec<CatalogChange>, RequestError> {
+        match self.ask(shard, &Request::CatalogLog { shard, after }).await? {
+            Response::CatalogLog(changes) => Ok(changes),
+            _ => ProtocolSnafu.fail(),
+        }
     }
 }

@@ -11,7 +11,6 @@
 
 use std::collections::BTreeMap;
 
-use aspen_core::ids::Revision;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::protocol::{Item, WatchToken};
 
@@ -51,7 +50,7 @@ impl Client {
     }
 
     /// Returns the cursors of all consumers. Skips the other keys with their tags: effects, which may be millions.
-    async fn cursors(&self) -> Result<Vec<Item>, RequestError> {
+    pub(super) async fn cursors(&self) -> Result<Vec<Item>, RequestError> {
         let first = || ScanOptions { limit: 1, ..ScanOptions::default() };
         let (mut rest, mut cursors) = (KeyRange::prefix(TAG), vec![]);
         while let Some(item) = self.scan(rest.clone(), first()).await?.pop() {
@@ -80,11 +79,7 @@ impl PausedConsumer {
     ) -> Result<(), RequestError> {
         let open = |token: &WatchToken| token.clone().open(token.cluster()).map_err(Invalid::from);
         let ((range, told), (_, start)) = (open(&self.place)?, open(&self.start)?);
-        let (mut told, start) = (BTreeMap::from_iter(told), BTreeMap::from_iter(start));
-        // With another number of shards every restored record has revision 1.
-        if self.cursor.record.mod_revision == Revision::new(1) {
-            told.clear();
-        }
+        let (told, start) = (BTreeMap::from_iter(told), BTreeMap::from_iter(start));
         let options = ScanOptions { keys_only: true, ..ScanOptions::default() };
         let mut scan = client.scan_stream(range, options).await?;
         while let Some(items) = scan.next_page().await? {

@@ -20,6 +20,9 @@ use tokio::time::Instant;
 /// until they elect another, and dialling the dead takes seconds.
 const SHUNNED: Duration = Duration::from_secs(1);
 
+/// The time for which a node that did not answer is asked last, if others can answer instead.
+const SUSPECTED: Duration = Duration::from_secs(30);
+
 /// The nodes that can answer a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Target {
@@ -120,6 +123,24 @@ impl RoutingTable {
         })
     }
 
+    /// Returns the next node for a request that any replica can answer, and adds it to
+    /// `tried`. Each node gets a turn before one gets a second, and those that failed lately come
+    /// last. The shared turn alone would not do: concurrent requests advance it too.
+    pub fn next_untried(&self, target: Target, tried: &mut Vec<PeerAddr>) -> PeerAddr {
+        let replicas = target.shard().and_then(|shard| self.replicas.get(&shard));
+        let nodes = replicas.filter(|replicas| !replicas.is_empty()).unwrap_or(&self.nodes);
+        if nodes.iter().all(|node| tried.contains(node)) {
+            tried.clear();
+        }
+        let preferred = self.node_for(target);
+        let failed = |node| self.failed.get(node).filter(|at| at.elapsed() < SUSPECTED).copied();
+        let untried = nodes.iter().filter(|node| !tried.contains(node));
+        let node = untried.min_by_key(|node| (failed(*node), **node != preferred));
+        let node = node.copied().unwrap_or(preferred);
+        tried.push(node);
+        node
+    }
+
     /// Returns all nodes, beginning with the current one.
     pub fn nodes_in_turn(&self) -> Vec<PeerAddr> {
         let mut nodes = self.nodes.clone();
@@ -210,13 +231,13 @@ impl RoutingTable {
         let placed = (0..).map(ShardId::new).zip(&info.placement.shards);
         let at = |ids: &[NodeId]| ids.iter().filter_map(|id| members.get(id).copied()).collect();
         self.replicas = placed.map(|(shard, replicas)| (shard, at(&replicas.now))).collect();
-        self.failed.retain(|_, failed| failed.elapsed() < SHUNNED);
+        self.failed.retain(|_, failed| failed.elapsed() < SUSPECTED);
         self.current = self.present(self.current);
         let leaders = std::mem::take(&mut self.leaders).into_iter();
         self.leaders = leaders.map(|(shard, leader)| (shard, self.present(leader))).collect();
         for (shard, leader) in info.leaders.iter().enumerate() {
             let leader = leader.and_then(|leader| members.get(&leader));
-            if let Some(leader) = leader.filter(|leader| !self.failed.contains_key(leader)) {
+            if let Some(leader) = leader.filter(|leader| !self.is_shunned(leader)) {
                 self.leaders.insert(ShardId::new(shard as u16), *leader);
             }
         }

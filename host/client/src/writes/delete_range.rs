@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{Command, Consistency, Request, Response, ScanRequest};
+use aspen_core::protocol::{Command, Consistency, Item, Request, Response, ScanRequest};
 use aspen_core::transaction::{Transact, WriteOp};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
@@ -19,6 +19,10 @@ use crate::error::*;
 
 /// Keys of one step: apply takes about a millisecond for them, and other writes of the shard wait so long.
 const STEP_KEYS: usize = 128;
+
+/// Bytes of keys and values that one step removes, unless its first record is larger. The change
+/// log keeps the old values of a revision only up to a limit, and historical reads need them.
+const STEP_BYTES: usize = 1 << 20;
 
 /// Keys that are looked up at a time: a request costs more than its keys, and a read holds nobody up.
 const PAGE_KEYS: u32 = 7 * STEP_KEYS as u32;
@@ -54,7 +58,7 @@ impl Client {
             else {
                 return Err(RequestError::Protocol.into());
             };
-            for items in page.items.chunks(STEP_KEYS) {
+            for items in steps(&page.items) {
                 if all > 0 {
                     sleep_until(book(next_step).max(rested)).await;
                 }
@@ -73,6 +77,18 @@ impl Client {
     }
 }
 
+/// Splits a page into steps.
+fn steps(mut items: &[Item]) -> impl Iterator<Item = &[Item]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = items.iter().take(STEP_KEYS).take_while(|Item { key, record }| {
+            bytes += key.as_bytes().len() + record.value.as_bytes().len();
+            bytes <= STEP_BYTES
+        });
+        items.split_off(..fitting.count().max(1))
+    })
+}
+
 /// Returns the next free time for a step, and takes it.
 fn book(next_step: &Mutex<Instant>) -> Instant {
     let mut next = next_step.lock().unwrap_or_else(PoisonError::into_inner);
@@ -80,11 +96,11 @@ fn book(next_step: &Mutex<Instant>) -> Instant {
     *next
 }
 
-/// Asks for the keys of the next steps.
+/// Asks for the records of the next steps.
 fn first_keys(shard: ShardId, range: KeyRange) -> Request {
     let (reads, consistency, view) = (vec![], Consistency::Linearizable, None);
     let (limit, bytes) = (PAGE_KEYS, u32::MAX);
-    let (reverse, keys_only) = (false, true);
+    let (reverse, keys_only) = (false, false);
     Request::Scan(ScanRequest {
         shard,
         range,

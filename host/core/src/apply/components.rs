@@ -19,7 +19,7 @@ use crate::ids::{ComponentHash, Name};
 use crate::limits::{ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX};
 use crate::protocol::{Outcome, Upload};
 use crate::refusal::Refusal;
-use crate::state::State;
+use crate::state::{CatalogItem, State};
 use crate::view::{Alias, AliasTarget, Canary, HostError};
 
 /// Stores a component and points an alias to it.
@@ -108,6 +108,7 @@ pub fn remove<S: State>(state: &mut S, name: &Name) -> Result<Outcome, HostError
     let Some(alias) = state.alias(name)? else {
         return Ok(Outcome::NameRemoved { existed: false, components: 0 });
     };
+    state.log_catalog(CatalogItem::Alias(name.clone(), Some(Alias::clone(&alias))));
     state.remove_alias(name)?;
     let components = sweep(state, alias.components().copied().collect())?;
     Ok(Outcome::NameRemoved { existed: true, components })
@@ -153,6 +154,7 @@ fn replace<S: State>(
     }
     let gone = before.into_iter().flat_map(Alias::components);
     let gone: BTreeSet<_> = gone.filter(|component| !alias.mentions(component)).copied().collect();
+    state.log_catalog(CatalogItem::Alias(name.clone(), before.cloned()));
     state.set_alias(name, Arc::new(alias))?;
     if !gone.is_empty() {
         sweep(state, gone)?;

@@ -11,7 +11,7 @@ use crate::defect::{Defect, is_planted};
 use crate::key::{Key, Pattern, Value};
 use crate::protocol::Outcome;
 use crate::refusal::{QuotaUnit, Refusal};
-use crate::state::{Amount, Quota, QuotaLimit, State};
+use crate::state::{Amount, CatalogItem, Quota, QuotaLimit, State};
 use crate::transaction::{Operation, Transact, WriteOp};
 use crate::view::HostError;
 
@@ -25,6 +25,7 @@ pub fn set<S: State>(
     limit: Option<QuotaLimit>,
 ) -> Result<Outcome, HostError> {
     let quotas = &mut state.resident_mut().quotas;
+    let before = quotas.get(prefix.begin()).map(|quota| quota.limit);
     match (limit, quotas.get(prefix.begin()).cloned()) {
         (None, _) => quotas.remove(prefix.begin()),
         (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
@@ -36,6 +37,7 @@ pub fn set<S: State>(
         }
         (Some(_), None) => return Ok(Outcome::Refused(Refusal::TooManyQuotas)),
     }
+    state.log_catalog(CatalogItem::Quota(prefix.to_prefix(), before));
     Ok(Outcome::QuotaSet)
 }
 

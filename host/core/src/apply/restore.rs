@@ -46,6 +46,7 @@ pub fn restore<S: State>(
         }
     }
     header.revision = header.revision.max(part.revision);
+    header.last_lease = header.last_lease.max(part.last_lease);
     header.digest = digest.finish();
     state.set_header(header);
     let resident = state.resident_mut();

@@ -13,7 +13,7 @@ use crate::function::Functions;
 use crate::ids::Name;
 use crate::protocol::Outcome;
 use crate::refusal::Refusal;
-use crate::state::{LastRun, NewSchedule, Schedule, State};
+use crate::state::{CatalogItem, LastRun, NewSchedule, Schedule, State};
 use crate::view::HostError;
 
 /// Adds a schedule, or replaces the one with that name.
@@ -29,28 +29,40 @@ pub fn schedule<S: State>(
     if resolve(state, &call.component, &call.key)?.is_none() {
         return Ok(Outcome::Refused(Refusal::ComponentUnknown));
     }
-    let schedules = &mut state.resident_mut().schedules;
-    if !schedules.has_room_for(&new.name) {
+    if !state.resident().schedules.has_room_for(&new.name) {
         return Ok(Outcome::Refused(Refusal::TooManySchedules));
     }
     let schedule = Schedule::new(new, context.caller, context.time);
     let due = schedule.due;
-    schedules.set(new.name.clone(), schedule);
+    replace(state, &new.name, Some(schedule));
     Ok(Outcome::Scheduled { due })
 }
 
 /// Removes a schedule.
 pub fn unschedule<S: State>(state: &mut S, name: &Name) -> Outcome {
-    Outcome::Unscheduled { existed: state.resident_mut().schedules.remove(name) }
+    Outcome::Unscheduled { existed: replace(state, name, None) }
+}
+
+/// Sets or removes a schedule, and logs the change. Returns true if the schedule existed.
+fn replace<S: State>(state: &mut S, name: &Name, schedule: Option<Schedule>) -> bool {
+    let schedules = &mut state.resident_mut().schedules;
+    let before = schedules.get(name).cloned().map(Box::new);
+    let existed = before.is_some();
+    match schedule {
+        Some(schedule) => schedules.set(name.clone(), schedule),
+        None if existed => drop(schedules.remove(name)),
+        None => return false,
+    }
+    state.log_catalog(CatalogItem::Schedule(name.clone(), before));
+    existed
 }
 
 /// Lets the paused schedules run.
 pub fn unpause<S: State>(state: &mut S) -> Outcome {
-    let schedules = &mut state.resident_mut().schedules;
-    let paused = schedules.iter().filter(|(_, schedule)| schedule.is_paused());
+    let paused = state.resident().schedules.iter().filter(|(_, schedule)| schedule.is_paused());
     for (name, schedule) in paused.map(|(name, it)| (name.clone(), it.clone())).collect::<Vec<_>>()
     {
-        schedules.set(name, schedule.with_pause(false));
+        replace(state, &name, Some(schedule.with_pause(false)));
     }
     Outcome::Ticked
 }
@@ -79,14 +91,10 @@ pub fn tick<S: State>(
             Ok(called.ended.clone())
         }
     };
-    let schedules = &mut state.resident_mut().schedules;
     let schedule = match is_planted(Defect::RunAgain) {
         true => Schedule { every_ms: schedule.every_ms.or(Some(1_000)), ..schedule },
         false => schedule,
     };
-    match schedule.after_run(LastRun { time: context.time, ended }) {
-        Some(next) => schedules.set(name, next),
-        None => drop(schedules.remove(&name)),
-    }
+    replace(state, &name, schedule.after_run(LastRun { time: context.time, ended }));
     Ok(effect)
 }

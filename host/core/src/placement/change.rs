@@ -27,7 +27,11 @@ pub enum PlacementChange {
         address: String,
     },
     /// Move a node's replicas to other nodes, as far as there are any, then remove the node.
-    RemoveNode { node: NodeId },
+    RemoveNode {
+        node: NodeId,
+        /// Remove a healthy node even if another is down, or none can take its replicas.
+        force: bool,
+    },
     /// Move a replica of a shard.
     Move {
         shard: ShardId,
@@ -77,6 +81,16 @@ pub enum PlacementError {
         /// All replicas.
         of: usize,
     },
+    /// A healthy node would go while another one is down.
+    #[snafu(display(
+        "{node} is healthy and {down} does not answer: start or remove {down} first, or use --force"
+    ))]
+    OtherDown { node: NodeId, down: NodeId },
+    /// No other node can take the replicas of a healthy node.
+    #[snafu(display(
+        "without {node} a shard would have only {replicas} of its replicas: add a node first, or use --force"
+    ))]
+    FewerReplicas { node: NodeId, replicas: usize },
     /// The shard's replicas move already: one change of a shard at a time.
     #[snafu(display("{shard} is on its way already: wait until its replicas have arrived"))]
     OnItsWay { shard: ShardId },
@@ -128,7 +142,9 @@ impl Placement {
     ) -> Result<Option<NodeId>, PlacementError> {
         match change {
             PlacementChange::AddNode { address } => self.add_node(address).map(Some),
-            PlacementChange::RemoveNode { node } => self.remove_node(*node, alive).map(|()| None),
+            PlacementChange::RemoveNode { node, force } => {
+                self.remove_node(*node, *force, alive).map(|()| None)
+            }
             PlacementChange::Move { shard, from, to } => {
                 self.move_replica(*shard, *from, *to, alive).map(|()| None)
             }
@@ -167,6 +183,7 @@ impl Placement {
     fn remove_node(
         &mut self,
         node: NodeId,
+        force: bool,
         alive: &BTreeSet<NodeId>,
     ) -> Result<(), PlacementError> {
         let placed = self.nodes.get(&node).context(NoNodeSnafu { node })?;
@@ -189,6 +206,19 @@ impl Placement {
             }
             majority(node, shard, &self.shards[at].now, alive)?;
             majority(node, shard, &next.shards[at].target, alive)?;
+        }
+        let down = self.nodes.keys().copied().find(|other| !alive.contains(other));
+        if let Some(down) = down.filter(|_| alive.contains(&node) && !force) {
+            return OtherDownSnafu { node, down }.fail();
+        }
+        let lens = self
+            .shards
+            .iter()
+            .zip(&next.shards)
+            .map(|(old, new)| (old.target.len(), new.target.len()));
+        let fewer = lens.filter(|(before, after)| after < before).map(|(_, after)| after).min();
+        if let Some(replicas) = fewer.filter(|_| alive.contains(&node) && !force) {
+            return FewerReplicasSnafu { node, replicas }.fail();
         }
         if let Some(placed) = next.nodes.get_mut(&node) {
             placed.leaves = true;

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::defect::{Defect, is_planted};
 use crate::function::Call;
-use crate::ids::{Caller, ComponentHash, Name, ProfileId, RequestId, Revision, Timestamp, TxnId};
+use crate::ids::{
+    Caller, ComponentHash, LeaseId, Name, ProfileId, RequestId, Revision, Timestamp, TxnId,
+};
 use crate::key::{Key, Pattern};
 use crate::protocol::outcome::Outcome;
 use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule};
@@ -208,6 +210,8 @@ pub struct UploadPart {
 pub struct RestoredPart {
     /// The revision of the shard, which no record is above.
     pub revision: Revision,
+    /// New leases of the shard get higher numbers than this.
+    pub last_lease: LeaseId,
     /// At least those of the records. They are due at [`Self::DUE`] and the time that they have left.
     pub leases: Vec<LeaseImage>,
     pub records: Vec<(Key, Record)>,

@@ -63,17 +63,23 @@ pub struct ComponentInfo {
 }
 
 /// The present state of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub node: NodeId,
     /// The node's replicas, in order of shards.
     pub shards: Vec<ReplicaStatus>,
     /// The profiles that the node's program knows.
     pub profiles: Vec<ProfileId>,
+    /// The node's replica of the system group.
+    pub system: Option<Box<ReplicaStatus>>,
+    /// Milliseconds by which the node's clock is ahead of most nodes; 0 while they agree.
+    pub clock_ahead_ms: i64,
+    /// True if the Raft logs are longer than their bound.
+    pub is_log_full: bool,
 }
 
 /// The present state of one replica.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStatus {
     pub shard: ShardId,
     /// Raft's term.
@@ -110,6 +116,11 @@ pub struct ReplicaStatus {
     pub receiving: Option<(u64, u64)>,
     /// The profile of the shard's functions after `applied`.
     pub profile: ProfileId,
+    /// The last entry that the replica once acknowledged, while its log ends before that entry.
+    /// Until then the replica does not vote.
+    pub lost_up_to: Option<LogIndex>,
+    /// Milliseconds by which the shard's entry time is ahead of the node's clock.
+    pub time_ahead_ms: u64,
 }
 
 /// The room that a node takes on its disk, in bytes, for all its replicas together.

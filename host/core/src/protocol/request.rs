@@ -158,6 +158,10 @@ pub enum Request {
     SetBudget { prefix: Pattern, units: Option<NonZeroU32> },
     /// Get the budgets of prefixes, with their use on this node.
     Budgets,
+    /// Get the changes of a shard's catalog log that are later than `after`. Leader of `shard` only.
+    CatalogLog { shard: ShardId, after: Timestamp },
+    /// Get the access policy. Any node.
+    Policy,
 }
 
 /// A moment in the past of a shard.

@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::access::{AccessList, AuditEvent, Permission};
+use crate::access::{AccessList, AuditEvent, Permission, Policy};
 use crate::function::{CallNote, FunctionStatistics, Manifest};
 use crate::ids::{LogIndex, Name, NodeId, Revision, Timestamp, TxnId, Version};
 use crate::key::Key;
@@ -20,7 +20,7 @@ use crate::protocol::metrics::NodeMetrics;
 use crate::protocol::outcome::Outcome;
 use crate::protocol::page::{ChangesPage, Page};
 use crate::refusal::Refusal;
-use crate::state::{ChangeLogStatus, Quota, Schedule, Verification};
+use crate::state::{CatalogChange, ChangeLogStatus, Quota, Schedule, Verification};
 use crate::transaction::WriteOp;
 use crate::view::{Alias, Record};
 
@@ -117,6 +117,10 @@ pub enum Response {
     Time(Timestamp),
     /// To `SetBudget` and `Budgets`: in order of prefixes.
     Budgets(Vec<BudgetUsage>),
+    /// To `CatalogLog`: the oldest first.
+    CatalogLog(Vec<CatalogChange>),
+    /// To `Policy`.
+    Policy(Box<Policy>),
 }
 
 /// A call of the past that was made again, without effect.

@@ -81,6 +81,7 @@ enum Part {
     Upload = 14,
     ChangeLog = 15,
     Quota = 16,
+    CatalogChange = 17,
 }
 
 /// Hashes a state. `goes_on` gets the number of keys so far; the result is `None` if `goes_on`
@@ -160,6 +161,7 @@ impl Parts {
             uploads,
             change_log,
             quotas,
+            catalog_log,
         } = resident;
         for (image, outcomes) in sessions.all() {
             self.add(Part::Session, &[&encode(&image)]);
@@ -189,5 +191,6 @@ impl Parts {
         }
         self.add(Part::ChangeLog, &[&encode(change_log)]);
         quotas.iter().for_each(|quota| self.add(Part::Quota, &[&encode(quota)]));
+        catalog_log.rows().for_each(|row| self.add(Part::CatalogChange, &[&encode(&row)]));
     }
 }

@@ -1,11 +1,12 @@
 //! [`Resident`]: the parts of a shard's state that are in memory as a whole.
 //!
-//! Eight parts: sessions, leases, tombstones, locks, schedules, uploads, the extent of the change log, quotas. Each
-//! collects its changes; [`Resident::take_changes`] gives them to the owner, who stores them with the batch.
+//! Each part collects its changes. [`Resident::take_changes`] gives them to the owner, who stores
+//! them with the batch.
 
 use bytes::Bytes;
 
 use crate::ids::{Revision, Timestamp};
+use crate::state::catalog_log::{CatalogChange, CatalogLog};
 use crate::state::change_log::ChangeLog;
 use crate::state::lease::{LeaseChanges, Leases};
 use crate::state::quota::{Quota, Quotas};
@@ -34,6 +35,8 @@ pub struct Resident {
     pub change_log: ChangeLog,
     /// Bounds on the data under prefixes.
     pub quotas: Quotas,
+    /// Recent changes of aliases, schedules, quotas and the retention.
+    pub catalog_log: CatalogLog,
 }
 
 /// The changes of all parts, to be stored with the batch.
@@ -50,6 +53,7 @@ pub struct ResidentChanges {
     /// `None`: as before.
     pub change_log: Option<ChangeLog>,
     pub quotas: Vec<(Bytes, Option<Quota>)>,
+    pub catalog_log: Vec<(u64, Option<CatalogChange>)>,
 }
 
 impl Resident {
@@ -65,6 +69,7 @@ impl Resident {
             uploads: self.uploads.take_changes(),
             change_log: self.change_log.take_change(),
             quotas: self.quotas.take_changes(),
+            catalog_log: self.catalog_log.take_changes(),
         }
     }
 

@@ -166,6 +166,11 @@ impl Schedules {
         true
     }
 
+    /// Returns the schedule of this name.
+    pub fn get(&self, name: &Name) -> Option<&Schedule> {
+        self.by_name.get(name)
+    }
+
     /// Returns the schedule that is due first at entry time `now`; of several the first by name.
     pub fn first_due(&self, now: Timestamp) -> Option<(&Name, &Schedule)> {
         let (_, name) = self.by_due.first().filter(|(due, _)| *due <= now)?;

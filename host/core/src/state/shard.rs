@@ -12,6 +12,7 @@ use crate::change::ChangeSet;
 use crate::digest::Digest;
 use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, Timestamp};
 use crate::key::Key;
+use crate::state::catalog_log::{CatalogChange, CatalogItem};
 use crate::state::resident::Resident;
 use crate::view::{Alias, Components, HostError, Record, View};
 
@@ -65,6 +66,12 @@ pub trait State: View + Components {
 
     /// Adds a change set to the change log; [`Resident::change_log`] counts it already.
     fn log_changes(&mut self, set: ChangeSet);
+
+    /// Adds a change of the current entry to the catalog log, given the item `before` it.
+    fn log_catalog(&mut self, before: CatalogItem) {
+        let time = self.header().clock;
+        self.resident_mut().catalog_log.append(CatalogChange { time, before });
+    }
 
     fn header(&self) -> Header;
 

@@ -211,6 +211,8 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::SwitchProfile { shard, profile: ProfileId::FIRST }, vec!["admin"]),
         (Request::Lease { shard, lease: LeaseId::new(1) }, vec![]),
         (Request::Leases { shard, after: LeaseId::new(1) }, vec!["backup"]),
+        (Request::CatalogLog { shard, after: Default::default() }, vec!["backup"]),
+        (Request::Policy, vec!["backup"]),
         (Request::Schedules { shard }, vec!["deploy:any"]),
         (Request::Verify { shard }, vec!["admin"]),
         (Request::Verified { shard, index: LogIndex::new(0) }, vec!["admin"]),

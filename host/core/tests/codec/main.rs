@@ -183,7 +183,14 @@ fn restored() -> RestoredPart {
         lease,
     };
     let (records, schedules) = (vec![(key("k"), record)], vec![]);
-    RestoredPart { revision, leases, records, schedules, is_last: true }
+    RestoredPart {
+        revision,
+        last_lease: LeaseId::new(9),
+        leases,
+        records,
+        schedules,
+        is_last: true,
+    }
 }
 
 fn called() -> CommitReply {
@@ -234,7 +241,7 @@ fn entries_are_pinned() {
         "01000105ac020000",
         "0cac0202090000010304ac020000",
         "0dac0202090104010101ac02",
-        "16070103ac02040101016b0176010506030001",
+        "1607090103ac02040101016b0176010506030001",
     ];
     for (command, tail) in commands().into_iter().zip(tails) {
         let entry = entry(command);
@@ -336,11 +343,23 @@ fn status_is_pinned() {
         rate: 9,
         receiving: Some((1, 2)),
         profile: ProfileId::new(300),
+        lost_up_to: Some(LogIndex::new(8)),
+        time_ahead_ms: 9,
     };
     let (node, profiles) = (NodeId::new(1), vec![ProfileId::new(2)]);
-    let status = Response::Status(NodeStatus { node, shards: vec![shard], profiles });
+    let status = Response::Status(NodeStatus {
+        node,
+        shards: vec![shard],
+        profiles,
+        system: None,
+        clock_ahead_ms: -2,
+        is_log_full: true,
+    });
     let bytes = encode(&status);
-    assert_eq!(hex(&bytes), "010201010203010101050403020607000101770201010200ac0209010102ac020102");
+    assert_eq!(
+        hex(&bytes),
+        "010201010203010101050403020607000101770201010200ac0209010102ac020108090102000301"
+    );
     assert_eq!(decode::<Response>(&bytes).unwrap(), status);
 }
 

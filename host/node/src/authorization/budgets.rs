@@ -18,7 +18,7 @@ use crate::limits::BUDGETS_MAX;
 use crate::system;
 
 /// The key of the budgets of prefixes in the system group.
-const BUDGETS_KEY: &str = "budgets";
+pub const BUDGETS_KEY: &str = "budgets";
 
 /// Fails while a client is over its budget. Requests that keep a client alive cost little and are always done.
 pub fn check_client(client: &KnownClient, request: &Request) -> Result<(), ErrorReply> {

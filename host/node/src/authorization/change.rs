@@ -10,13 +10,14 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aspen_core::access::{ACCESS_KEY, AccessChange, AccessError, AccessList, Grant};
+use aspen_core::access::{ACCESS_KEY, AccessChange, AccessError, AccessList, Grant, Policy};
 use aspen_core::ids::{Caller, NodeId, ShardId, Timestamp};
 use aspen_core::protocol::{ErrorReply, Response};
 use aspen_net::PeerId;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::authorization::budgets::BUDGETS_KEY;
 use crate::authorization::copy::{is_settled, look_at_list};
 use crate::context::NodeContext;
 use crate::limits::{ACCESS_AGE_MARGIN, ACCESS_AGE_MAX, ASK_AGAIN, MAP_ASK_WAIT};
@@ -32,6 +33,13 @@ pub async fn list(node: &NodeContext, from: PeerId, grant: &Grant) -> Result<Res
         list = own.map_or_else(AccessList::default, |own| list.only(&own));
     }
     Ok(Response::Access { epoch, list: Box::new(list) })
+}
+
+/// Returns the access policy.
+pub async fn policy(node: &NodeContext) -> Result<Response, ErrorReply> {
+    let list = system::latest(node, ACCESS_KEY).await?.value;
+    let budgets = system::latest(node, BUDGETS_KEY).await?.value;
+    Ok(Response::Policy(Box::new(Policy::new(list, budgets))))
 }
 
 /// Changes the access list, and waits until the change is in force.

@@ -20,7 +20,7 @@ use crate::admission::{AdmissionControl, Executor};
 use crate::clock::{NodeClock, ShardClock};
 use crate::error::{NodeError, RaftSnafu};
 use crate::folder::{Identity, shard_folder};
-use crate::peer::ShardNetwork;
+use crate::peer::{RaftNetwork, ShardNetwork};
 use crate::replica::Replica;
 
 // Functions run on the threads that apply.
@@ -29,8 +29,6 @@ const _: () = assert!(aspen_store::APPLY_STACK_BYTES >= aspen_functions::STACK_B
 /// Opens and deletes replicas: holds the parts that all replicas of a node are opened with.
 pub struct ReplicaOpener {
     pub identity: Identity,
-    /// True for a copy of a node whose others are lost: its groups have no other member any more.
-    pub is_alone: bool,
     pub router: ShardRouter,
     /// Folder of the shards' states.
     pub states: PathBuf,
@@ -95,10 +93,6 @@ impl ReplicaOpener {
             admission.note_run(executor, call, took, fuel);
         }));
         let applied = reader.status().applied;
-        if self.is_alone {
-            let taken = log.take_over(self.identity.node.get(), applied).await;
-            taken.boxed().context(RaftSnafu { what: "the log takes no other members" })?;
-        }
         let fitted = log.fit(applied).await;
         let deleted = fitted.boxed();
         let deleted = deleted.context(RaftSnafu { what: "the log does not take the state" })?;
@@ -106,8 +100,10 @@ impl ReplicaOpener {
         covered.boxed().context(RaftSnafu { what: "a snapshot cannot be built" })?;
         reader.await_confirmations();
         let (id, net) = (self.identity.node.get(), self.net(shard));
-        let made = openraft::Raft::new(id, self.raft.clone(), net.clone(), log, machine);
+        let (network, metrics) = RaftNetwork::new(net.clone());
+        let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
         let raft = made.await.boxed().context(RaftSnafu { what: "Raft does not start" })?;
+        metrics.get_or_init(|| raft.metrics());
         raft.runtime_config().elect(self.log.shard(shard).promised().is_none());
         let log = self.log.shard(shard);
         Ok(Replica::new(shard, raft, reader, log, net, ShardClock::new(self.clock.clone())))

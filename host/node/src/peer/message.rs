@@ -6,7 +6,7 @@
 
 use aspen_core::digest::Digest;
 use aspen_core::ids::{ComponentHash, ShardId};
-use aspen_store::TypeConfig;
+use aspen_store::{LogId, TypeConfig};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
 use snafu::Snafu;
@@ -74,6 +74,11 @@ pub enum PeerMessage {
     },
     /// Asks for the newest version of the protocol that the node knows: the answer is a number.
     Protocol,
+    /// Reports that the replica's log went backwards: it had acknowledged this entry. The answer is
+    /// empty, and is sent once the replica has durably stopped voting.
+    Reverted {
+        acknowledged: LogId,
+    },
 }
 
 /// The digests of a replica.
@@ -112,6 +117,6 @@ pub enum PeerError {
     Malformed { reason: String },
     #[snafu(display("the replica has stopped: {reason}"))]
     Stopped { reason: String },
-    #[snafu(display("the replica was moved away and back, and has not yet all that it had"))]
+    #[snafu(display("the replica lacks entries that it once acknowledged"))]
     Promised,
 }

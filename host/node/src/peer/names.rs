@@ -14,7 +14,7 @@ fn messages_between_nodes_keep_their_order() {
     check(
         names::<PeerMessage>(),
         "Append Vote PreVote TransferLeader Snapshot SnapshotPart ReadIndex Digests Map Host LeadCount Leader \
-         Compile Profiles Moved Clock Confirmed Access Protocol",
+         Compile Profiles Moved Clock Confirmed Access Protocol Reverted",
     );
     check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised");
     check(names::<LeaderRequest>(), "Propose Settle Read Members View");

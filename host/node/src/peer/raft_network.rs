@@ -3,13 +3,19 @@
 //! One message holds a bounded number of bytes; the entries that do not fit go with the next one. A commit
 //! travels with the next entries, if some follow soon: a message that says nothing else costs as much as one with
 //! entries. Snapshots travel on a stream of their own, at a bounded rate.
+//!
+//! A follower whose directory was restored from an older copy rejects an append that follows an
+//! entry it had acknowledged. The leader first makes that follower stop voting until it has the
+//! entry again, and only then lets Raft see the conflict and replicate from an earlier entry.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use aspen_core::defect::{Defect, is_planted};
 use aspen_net::{NetError, Purpose};
 use aspen_store::{LogId, RaftEntry, Snapshot, SnapshotFile, TypeConfig, Vote};
 use futures::stream::{self, Stream, StreamExt};
-use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
@@ -19,6 +25,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{EntryPayload, RaftMetrics};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::client::{AskError, PeerReplica, ShardNetwork};
@@ -29,11 +37,43 @@ use crate::limits::{
     SNAPSHOT_CHUNK_WAIT,
 };
 
-impl RaftNetworkFactory<TypeConfig> for ShardNetwork {
-    type Network = PeerReplica;
+/// Raft's metrics, which exist only after its network does.
+type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
 
-    async fn new_client(&mut self, _id: u64, node: &openraft::BasicNode) -> PeerReplica {
-        self.peer(&node.addr)
+/// Makes Raft's connections to the other members of a group.
+pub struct RaftNetwork {
+    network: ShardNetwork,
+    metrics: Metrics,
+}
+
+/// Raft's connection to one member.
+pub struct RaftPeer {
+    id: u64,
+    replica: PeerReplica,
+    metrics: Metrics,
+}
+
+impl RaftNetwork {
+    /// Returns the network, and the place for the metrics of the group that uses it.
+    pub fn new(network: ShardNetwork) -> (RaftNetwork, Metrics) {
+        let metrics = Metrics::default();
+        (RaftNetwork { network, metrics: metrics.clone() }, metrics)
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
+    type Network = RaftPeer;
+
+    async fn new_client(&mut self, id: u64, node: &openraft::BasicNode) -> RaftPeer {
+        RaftPeer { id, replica: self.network.peer(&node.addr), metrics: self.metrics.clone() }
+    }
+}
+
+impl RaftPeer {
+    /// Returns the last entry that the member acknowledged to this leader under `vote`.
+    fn acknowledged(&self, vote: &Vote) -> Option<LogId> {
+        let metrics = self.metrics.get()?.borrow_watched();
+        *metrics.replication.as_ref().filter(|_| metrics.vote == *vote)?.get(&self.id)?
     }
 }
 
@@ -90,7 +130,7 @@ fn unreachable<E: std::error::Error + 'static>(error: E) -> StreamingError<TypeC
     StreamingError::Unreachable(Unreachable::new(&error))
 }
 
-impl RaftNetworkV2<TypeConfig> for PeerReplica {
+impl RaftNetworkV2<TypeConfig> for RaftPeer {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(
@@ -104,9 +144,20 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         let partial = request.entries.len() < whole;
         // A heartbeat in place of a late one costs nothing, entries sent twice are written twice.
         let least = if whole == 0 { Duration::ZERO } else { APPEND_WAIT };
-        let answer = self
-            .ask(Purpose::Raft, PeerMessage::Append(request), least.max(option.hard_ttl()))
-            .await?;
+        // Read first: an entry that is acknowledged during the request proves nothing about it.
+        let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
+        let deadline = least.max(option.hard_ttl());
+        let answer =
+            self.replica.ask(Purpose::Raft, PeerMessage::Append(request), deadline).await?;
+        if matches!(answer, AppendEntriesResponse::Conflict)
+            && let Some(acknowledged) = acknowledged.filter(|it| previous <= Some(*it))
+        {
+            if is_planted(Defect::IgnoreRollback) {
+                return Err(Unreachable::new(&std::fmt::Error).into());
+            }
+            let message = PeerMessage::Reverted { acknowledged };
+            self.replica.ask::<()>(Purpose::Raft, message, APPEND_WAIT).await?;
+        }
         if whole > 0 {
             tracing::trace!(target: "aspen::timeline", "a follower has answered");
         }
@@ -134,7 +185,7 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.ask(Purpose::Raft, PeerMessage::Vote(request), option.hard_ttl()).await?)
+        Ok(self.replica.ask(Purpose::Raft, PeerMessage::Vote(request), option.hard_ttl()).await?)
     }
 
     async fn pre_vote(
@@ -142,7 +193,10 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.ask(Purpose::Raft, PeerMessage::PreVote(request), option.hard_ttl()).await?)
+        Ok(self
+            .replica
+            .ask(Purpose::Raft, PeerMessage::PreVote(request), option.hard_ttl())
+            .await?)
     }
 
     async fn transfer_leader(
@@ -151,7 +205,7 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = PeerMessage::TransferLeader(request);
-        Ok(self.ask(Purpose::Raft, message, option.hard_ttl()).await?)
+        Ok(self.replica.ask(Purpose::Raft, message, option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
@@ -173,7 +227,8 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
                 let (bytes, checksum) = (file.bytes, file.checksum);
                 let chunk = SnapshotChunk { vote, meta, bytes, checksum, offset, data };
                 let message = PeerMessage::Snapshot(chunk);
-                let answer = self.ask(Purpose::Snapshot, message, SNAPSHOT_CHUNK_WAIT).await;
+                let answer =
+                    self.replica.ask(Purpose::Snapshot, message, SNAPSHOT_CHUNK_WAIT).await;
                 match answer.map_err(unreachable)? {
                     SnapshotProgress::Installed(response) => return Ok(response),
                     SnapshotProgress::More => offset += sent,

@@ -81,6 +81,9 @@ async fn answer(node: &NodeContext, replica: &Replica, message: PeerMessage) -> 
         PeerMessage::TransferLeader(request) => {
             reply_or_stopped(raft.handle_transfer_leader(request).await)
         }
+        PeerMessage::Reverted { acknowledged } => {
+            reply_or_stopped(replica.note_reverted(acknowledged).await)
+        }
         PeerMessage::ReadIndex => reply(ReadIndex(replica.read_index().await.ok())),
         PeerMessage::Digests(at) => digests(replica, at),
         PeerMessage::Compile { component, source } => {

@@ -40,18 +40,3 @@ pub async fn update(
         system::update(node, PLACEMENT_KEY, change).await?;
     Ok(Arc::new(PlacementMap { epoch, placement }))
 }
-
-/// Takes all nodes but this one out of the map. Shards of which this node has no replica have none from then on.
-pub async fn forget_others(node: &NodeContext) -> Result<(), ErrorReply> {
-    let own = node.id();
-    let change = |map: &mut Placement| {
-        map.nodes.retain(|id, _| *id == own);
-        for shard in &mut map.shards {
-            shard.now.retain(|id| *id == own);
-            // Not 0, by which the node would found the shard anew.
-            (shard.target, shard.changes) = (shard.now.clone(), shard.changes + 1);
-        }
-        Ok(true)
-    };
-    update(node, change).await.map(drop)
-}

@@ -15,7 +15,7 @@ use crate::context::NodeContext;
 use crate::limits::HANDOVER_WAIT;
 use crate::peer::PlacementMap;
 use crate::placement::map::{look_at_map, update};
-use crate::placement::wanted::WantedMembers;
+use crate::placement::wanted::{WantedMembers, has_silent_voter};
 use crate::replica::Replica;
 use crate::system::caught_up;
 
@@ -43,6 +43,11 @@ pub async fn steer(
     let near = wanted.voters.iter().filter(|id| is_near(id)).count();
     if 2 * near <= wanted.voters.len() {
         return Err(format!("only {near} of {} replicas are up to date", wanted.voters.len()));
+    }
+    let staying = wanted.voters.iter().copied().filter(votes);
+    let grows = !new.is_empty() && wanted.voters.len() > replica.voter_count();
+    if grows && has_silent_voter(replica, staying) {
+        return Err("a voter is silent, so no other is added".into());
     }
     if !wanted.voters.contains(&me) {
         return give_lead_away(replica, &wanted, new, is_near).await;
@@ -82,20 +87,22 @@ async fn add_learners(
     Ok(())
 }
 
-/// Makes the `new` voters vote, then gives the lead to a voter that stays.
+/// Gives the lead to a voter that stays, which then makes the whole change in one step. Only if no
+/// such voter can lead, the `new` voters are added first.
 async fn give_lead_away(
     replica: &Replica,
     wanted: &WantedMembers,
     new: BTreeSet<NodeId>,
     is_near: impl Fn(&NodeId) -> bool,
 ) -> Result<(), String> {
-    let new: BTreeSet<u64> = new.iter().map(|id| id.get()).collect();
-    if !new.is_empty() {
-        let added = replica.raft.change_membership(ChangeMembers::AddVoterIds(new), true).await;
-        added.map_err(|error| error.to_string())?;
-    }
     let heard = replica.heard_from();
-    let to = wanted.voters.iter().find(|id| heard.contains(id) && is_near(id));
+    let mut able = wanted.voters.iter().filter(|id| heard.contains(id) && is_near(id));
+    let mut to = able.clone().find(|id| !new.contains(id));
+    if to.is_none() && !new.is_empty() {
+        let new = ChangeMembers::AddVoterIds(new.iter().map(|id| id.get()).collect());
+        replica.raft.change_membership(new, true).await.map_err(|error| error.to_string())?;
+        to = able.next();
+    }
     let to = to.ok_or("nobody can take the lead")?;
     match replica.give_to(*to, HANDOVER_WAIT).await {
         true => Ok(()),

@@ -1,10 +1,11 @@
 //! The members that a group shall have by the placement map, and how far the group is from that.
 //!
-//! Promises that the system group changes as few voters as possible. Leaves out the changes
-//! themselves (`steer.rs`).
+//! Guarantees that the system group changes as few voters as possible, and gets no more voters
+//! while one is silent. Out of scope: the changes themselves (`steer.rs`).
 
 use std::collections::BTreeSet;
 
+use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{NodeId, ShardId};
 use openraft::async_runtime::WatchReceiver;
 
@@ -37,7 +38,14 @@ impl WantedMembers {
         let heard = replica.heard_from();
         let others = placement.nodes.keys().copied();
         let others = others.filter(|id| stays(id) && !votes(id) && heard.contains(id));
-        let voters: BTreeSet<NodeId> = now.chain(others).take(SYSTEM_VOTERS_MAX).collect();
+        // Beside a silent voter a new node only replaces one that leaves. As a fourth voter, its own
+        // failure would cost the quorum.
+        let seats = match has_silent_voter(replica, now.clone()) {
+            true => replica.voter_count(),
+            false => SYSTEM_VOTERS_MAX,
+        };
+        let seats = seats.max(now.clone().count());
+        let voters: BTreeSet<NodeId> = now.chain(others).take(seats).collect();
         let learners = placement.nodes.keys().copied().filter(|id| !voters.contains(id)).collect();
         WantedMembers { voters, learners }
     }
@@ -66,6 +74,12 @@ impl WantedMembers {
             None => map.placement.clone().let_go(),
         }
     }
+}
+
+/// As the leader: returns true if one of `voters` has not answered lately.
+pub fn has_silent_voter(replica: &Replica, mut voters: impl Iterator<Item = NodeId>) -> bool {
+    let (heard, me) = (replica.heard_from(), *replica.raft.node_id());
+    !is_planted(Defect::GrowBesideSilent) && voters.any(|id| id.get() != me && !heard.contains(&id))
 }
 
 /// Returns the node that creates the Raft group of a shard that never was. The shards take turns,

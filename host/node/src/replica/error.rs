@@ -61,7 +61,7 @@ impl From<ReplicaError> for ErrorReply {
             ReplicaError::TooOld { max_age_ms } => {
                 let reason = format!(
                     "this replica is older than {max_age_ms} ms, and no leader answers: allow a \
-                     greater age, or ask again later"
+                     greater age or any (`--stale any`), or ask again later"
                 );
                 ErrorReply::Unavailable { reason }
             }

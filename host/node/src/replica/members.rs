@@ -4,10 +4,12 @@
 //! the members (`placement/steer.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::time::Duration;
 
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::NodeId;
+use aspen_store::LogId;
 #[cfg(not(madsim))]
 use openraft::Instant as _;
 use openraft::LogIdOptionExt;
@@ -35,6 +37,20 @@ impl Replica {
         heard.is_some_and(|heard| heard.elapsed() <= limit)
     }
 
+    /// Stops voting until the log has `acknowledged` again, which the leader knows it once had.
+    pub async fn note_reverted(&self, acknowledged: LogId) -> io::Result<()> {
+        if self.log.promised() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
+            tracing::warn!(
+                "{}: the log went backwards and lacks entries up to {}, as after a restore of the \
+                 data directory; this replica does not vote until it has caught up",
+                self.id,
+                acknowledged.index
+            );
+            self.raft.runtime_config().elect(false);
+        }
+        self.log.promise(acknowledged).await
+    }
+
     /// Returns the members: the address of each, and true for each that votes.
     pub fn members(&self) -> BTreeMap<NodeId, (String, bool)> {
         let metrics = self.raft.metrics();
@@ -45,6 +61,13 @@ impl Replica {
             (NodeId::new(*id), (node.addr.clone(), voters.contains(id)))
         };
         membership.nodes().map(member).collect()
+    }
+
+    /// Returns the number of voters; during a joint change, of the new voters.
+    pub fn voter_count(&self) -> usize {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.membership().get_joint_config().last().map_or(0, BTreeSet::len)
     }
 
     /// Returns the leader. A replica that has stopped knows none.

@@ -78,7 +78,9 @@ impl Replica {
 
     /// Returns true if this replica was up to date at most `max_age_ms` before `now`.
     fn is_fresh(&self, now: Instant, max_age_ms: u64) -> bool {
-        self.age(now).is_some_and(|age| age <= Duration::from_millis(max_age_ms))
+        // After a restart the age is unknown until a leader answers. Only an unbounded read accepts that.
+        max_age_ms == u64::MAX
+            || self.age(now).is_some_and(|age| age <= Duration::from_millis(max_age_ms))
     }
 
     /// Returns the time since this replica was up to date; `None`: it never was, or has stopped.

@@ -46,6 +46,8 @@ impl Replica {
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
             receiving: self.incoming.progress(),
             profile: state.header.profile,
+            lost_up_to: self.log.promised().map(|log_id| LogIndex::new(log_id.index)),
+            time_ahead_ms: self.clock.ahead_ms(state.header.clock),
         }
     }
 
@@ -62,25 +64,7 @@ impl Replica {
 
     /// Returns the status of a replica of `shard` that does not run yet, for `reason`.
     pub fn status_of_waiting(shard: ShardId, reason: String) -> ReplicaStatus {
-        ReplicaStatus {
-            shard,
-            term: 0,
-            leader: None,
-            first: LogIndex::default(),
-            last: LogIndex::default(),
-            applied: LogIndex::default(),
-            snapshot: LogIndex::default(),
-            revision: Default::default(),
-            digest: Default::default(),
-            keys: 0,
-            failed: Some(reason),
-            warning: None,
-            replicas: vec![],
-            bytes: 0,
-            rate: 0,
-            receiving: None,
-            profile: Default::default(),
-        }
+        ReplicaStatus { shard, failed: Some(reason), ..ReplicaStatus::default() }
     }
 
     /// Sets the warning that the status shows.

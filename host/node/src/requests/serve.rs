@@ -250,11 +250,10 @@ async fn answer(
             Box::pin(rehearse(node, from, shard, revision, component)).await
         }
         Request::Changes(request) => Box::pin(changes(node, request)).await,
-        Request::ChangeLog { shard } => {
-            let replica = led_and_ready(node, shard).await?;
-            Ok(Response::ChangeLog(replica.reader.status().change_log))
-        }
+        Request::ChangeLog { shard } => change_log(node, shard).await,
+        Request::CatalogLog { shard, after } => catalog_log(node, shard, after).await,
         Request::Access
+        | Request::Policy
         | Request::ChangeAccess(_)
         | Request::AddSignature { .. }
         | Request::Audit { .. } => Box::pin(about_access(node, from, grant, request)).await,
@@ -294,6 +293,7 @@ async fn about_access(
     request: Request,
 ) -> Result<Response, ErrorReply> {
     match request {
+        Request::Policy => authorization::policy(node).await,
         Request::ChangeAccess(change) => authorization::change(node, from, &change).await,
         Request::AddSignature { name, signature } => {
             authorization::add_signature(node, &name, &signature).await
@@ -331,12 +331,14 @@ fn shard_of(request: &Request) -> Option<ShardId> {
         Request::Schedules { shard } | Request::SwitchProfile { shard, .. } => Some(*shard),
         Request::Verify { shard } | Request::Verified { shard, .. } => Some(*shard),
         Request::Quotas { shard } | Request::Time { shard } => Some(*shard),
+        Request::CatalogLog { shard, .. } => Some(*shard),
         Request::CloseView { .. } | Request::AddSignature { .. } | Request::Audit { .. } => None,
         Request::Cluster | Request::Status | Request::Disk | Request::Place(_) => None,
         Request::Join { .. } | Request::SetBudget { .. } | Request::Budgets => None,
         Request::Components | Request::Describe { .. } | Request::History { .. } => None,
         Request::Component { .. }
         | Request::Access
+        | Request::Policy
         | Request::ChangeAccess(_)
         | Request::Usage
         | Request::Metrics => None,
@@ -379,4 +381,20 @@ async fn quotas(node: &NodeContext, shard: ShardId) -> Result<Response, ErrorRep
     let all =
         replica.reader.inspect(|_, resident, _| Ok(resident.quotas.iter().cloned().collect()));
     all.await.map(Response::Quotas).map_err(failed)
+}
+
+/// Returns the extent of a shard's change log.
+async fn change_log(node: &NodeContext, shard: ShardId) -> Result<Response, ErrorReply> {
+    Ok(Response::ChangeLog(led_and_ready(node, shard).await?.reader.status().change_log))
+}
+
+/// Returns the changes of a shard's catalog that are later than `after`.
+async fn catalog_log(
+    node: &NodeContext,
+    shard: ShardId,
+    after: Timestamp,
+) -> Result<Response, ErrorReply> {
+    let replica = led_and_ready(node, shard).await?;
+    let found = replica.reader.inspect(move |_, resident, _| Ok(resident.catalog_log.after(after)));
+    found.await.map(Response::CatalogLog).map_err(failed)
 }

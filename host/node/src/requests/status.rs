@@ -3,8 +3,8 @@
 //! Promises an answer at once, from the knowledge of this node: it may be old. Leaves out the
 //! status of one replica (`replica/status.rs`).
 
-use aspen_core::ids::NodeId;
-use aspen_core::protocol::{ClusterInfo, DiskUse, ErrorReply, NodeStatus, ReplicaStatus};
+use aspen_core::ids::ShardId;
+use aspen_core::protocol::{ClusterInfo, DiskUse, ErrorReply, NodeStatus};
 
 use crate::context::NodeContext;
 use crate::replica::LogBytes;
@@ -28,22 +28,18 @@ pub fn cluster(node: &NodeContext) -> Result<ClusterInfo, ErrorReply> {
     })
 }
 
-/// Returns the status of this node's replicas. Shards that the node leads warn of a wrong clock.
+/// Returns the status of this node and its replicas.
 pub fn status(node: &NodeContext) -> NodeStatus {
-    let clock = node.clock().off_ms().map(|off_ms| clock_warning(node.id(), off_ms));
-    let shards = node.router().all().filter_map(|shard| node.shard_status(shard));
-    let warned = |shard: ReplicaStatus| match shard.leader == Some(node.id()) {
-        true => ReplicaStatus { warning: shard.warning.or_else(|| clock.clone()), ..shard },
-        false => shard,
-    };
-    let shards = shards.map(warned).collect();
-    NodeStatus { node: node.id(), shards, profiles: node.functions().profiles() }
-}
-
-fn clock_warning(node: NodeId, off_ms: i64) -> String {
-    let (seconds, side) =
-        (off_ms.unsigned_abs() / 1000, if off_ms > 0 { "ahead" } else { "behind" });
-    format!("the clock of {node} is {seconds} s {side} of most nodes: set it, for instance by NTP")
+    let shards = node.router().all().filter_map(|shard| node.shard_status(shard)).collect();
+    let disk = disk_use(node);
+    NodeStatus {
+        node: node.id(),
+        shards,
+        profiles: node.functions().profiles(),
+        system: node.shard_status(ShardId::SYSTEM).map(Box::new),
+        clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
+        is_log_full: disk.log > disk.log_max,
+    }
 }
 
 /// Returns the room that this node takes on its disk, with the system group's replica.

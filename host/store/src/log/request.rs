@@ -28,6 +28,8 @@ pub enum LogRequest {
     AwaitPurge { shard: ShardId, done: CompletionSender },
     /// Deletes everything but the vote and the last entry that the log reached.
     Forget { tail: ShardTail, done: CompletionSender },
+    /// Stores a promise, unless the log has reached it.
+    Promise { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
     /// Stores the last committed entries, which only memory has; no request comes after this one.
     Close { done: CompletionSender },
     /// Takes a copy of the log, which the copier has made.
@@ -50,6 +52,7 @@ impl LogRequest {
                 *memory = Tail::stored(memory.vote, memory.promise(), None, None, None);
             }
             Self::Truncate { .. }
+            | Self::Promise { .. }
             | Self::AwaitPurge { .. }
             | Self::Close { .. }
             | Self::Copied { .. } => {}
@@ -77,7 +80,9 @@ impl LogRequest {
         let done = match self {
             Self::Append { done: Some(done), .. } => return done.io_completed(result),
             Self::Append { done: None, .. } | Self::Purge { .. } | Self::Copied { .. } => return,
-            Self::Vote { done, .. } | Self::Truncate { done, .. } => done,
+            Self::Vote { done, .. } | Self::Truncate { done, .. } | Self::Promise { done, .. } => {
+                done
+            }
             Self::AwaitPurge { done, .. } | Self::Forget { done, .. } | Self::Close { done } => {
                 done
             }
@@ -93,6 +98,7 @@ impl LogRequest {
             Self::Truncate { shard, from, .. } => Some((*shard, *from)),
             Self::Forget { tail, .. } => Some((tail.shard, 0)),
             Self::Vote { .. }
+            | Self::Promise { .. }
             | Self::Purge { .. }
             | Self::AwaitPurge { .. }
             | Self::Close { .. }

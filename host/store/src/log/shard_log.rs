@@ -3,16 +3,14 @@
 //! Promises that an append or a vote is on disk when it is answered, and that the promises of a deleted
 //! replica to others are not forgotten. Leaves out reading (`read.rs`) and the disk (`writer.rs`).
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::function::Histogram;
-use openraft::impls::leader_id_adv::LeaderId;
-use openraft::storage::{IOFlushed, LogState, RaftLogStorage, RaftLogStorageExt};
-use openraft::{EntryPayload, LogIdOptionExt, Membership, OptionalSend, RaftLogReader};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
 
 use super::exchange::OpenDatabase;
@@ -79,9 +77,9 @@ impl ShardLog {
         lock(&self.tail.memory).purged
     }
 
-    /// Returns the last entry of an earlier replica whose log was deleted here, while this log is
-    /// shorter. Other replicas may count on the earlier one for entries that this log does not have, so
-    /// this replica must neither vote nor stand for election.
+    /// Returns the last entry that this replica acknowledged, if its log ends before that entry: the
+    /// replica was deleted, or restored from an older copy. Other replicas count on it for entries
+    /// that it lacks, so it must neither vote nor stand for election.
     pub fn promised(&self) -> Option<LogId> {
         lock(&self.tail.memory).promised.filter(|_| !is_planted(Defect::ForgetPromise))
     }
@@ -121,21 +119,11 @@ impl ShardLog {
         Ok(if last < applied { applied } else { purged })
     }
 
-    /// Makes `node` the only member of the group from the next entry on, whoever the others were, before Raft starts: for a
-    /// copy of a log whose other replicas are lost. `applied` is the last entry in the state. A log without entries, or one
-    /// that was deleted and is shorter than before, stays as it is: others had what it lacks.
-    pub async fn take_over(&mut self, node: u64, applied: Option<LogId>) -> io::Result<()> {
-        if let Some(applied) = applied.filter(|applied| self.last() < Some(*applied)) {
-            self.purge(applied).await?;
-        }
-        let (Some(last), None) = (self.last(), self.promised()) else { return Ok(()) };
-        let voted = self.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
-        let term = voted.max(last.leader_id.term) + 1;
-        self.save_vote(&Vote::new(term, node)).await?;
-        let members = Membership::new_with_defaults(vec![BTreeSet::from([node])], []);
-        let log_id = LogId { leader_id: LeaderId { term, node_id: node }, index: last.index + 1 };
-        let entry = RaftEntry { log_id, payload: EntryPayload::Membership(members) };
-        self.blocking_append([entry]).await.map_err(io::Error::other)
+    /// Records durably that this replica once acknowledged `acknowledged`: see [`Self::promised`].
+    /// Does nothing if the log has reached it.
+    pub async fn promise(&self, acknowledged: LogId) -> io::Result<()> {
+        let tail = self.tail.clone();
+        self.log.request(|done| LogRequest::Promise { tail, acknowledged, done }).await
     }
 
     /// Deletes everything but the vote and the last entry that the log reached: the replica is gone,

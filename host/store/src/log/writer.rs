@@ -314,6 +314,14 @@ impl LogWriter {
                 }
                 self.purging.add(tail.shard, upto.index);
             }
+            LogRequest::Promise { tail, acknowledged, .. } => {
+                // In memory at once: a later append of this transaction may fulfil the promise.
+                let mut memory = lock(&tail.memory);
+                if memory.promise() < Some(*acknowledged) {
+                    memory.promised = Some(*acknowledged);
+                    rows.set(tail.shard, PROMISED, encode(acknowledged));
+                }
+            }
             LogRequest::Forget { tail, .. } => self.forget(tail, entries, rows)?,
             LogRequest::AwaitPurge { .. }
             | LogRequest::Close { .. }

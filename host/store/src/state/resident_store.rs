@@ -10,8 +10,8 @@ use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LeaseId, Name, Revision, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::state::{
-    ChangeLog, LeaseImage, Leases, Quotas, Resident, ResidentChanges, ScheduleChange, Schedules,
-    Tombstones, UploadChange, Uploads,
+    CatalogLog, ChangeLog, LeaseImage, Leases, Quotas, Resident, ResidentChanges, ScheduleChange,
+    Schedules, Tombstones, UploadChange, Uploads,
 };
 use aspen_core::two_phase::{LockChange, Locks};
 use aspen_core::view::View;
@@ -50,6 +50,8 @@ impl ResidentStore {
         let change_horizon = change_log.horizon();
         let mut quotas = Quotas::default();
         load_of(db, "quota", "prefix", |_: Bytes, quota| quotas.restore(quota))?;
+        let mut catalog_log = CatalogLog::default();
+        load_of(db, "catalog", "id", |row, change| catalog_log.restore(row, change))?;
         let resident = Resident {
             sessions,
             leases,
@@ -59,6 +61,7 @@ impl ResidentStore {
             uploads,
             change_log,
             quotas,
+            catalog_log,
         };
         Ok((Self { sessions: store, horizon, change_horizon }, resident))
     }
@@ -99,6 +102,9 @@ impl ResidentStore {
         }
         for (prefix, quota) in &changes.quotas {
             store_row(db, "quota", "prefix", &encode(prefix), quota.as_ref().map(encode))?;
+        }
+        for (row, change) in &changes.catalog_log {
+            store_row(db, "catalog", "id", &encode(row), change.as_ref().map(encode))?;
         }
         if let Some(change_log) = &changes.change_log {
             meta::put(db, CHANGE_LOG, change_log)?;

@@ -54,7 +54,8 @@ const TABLES: &str = "
         sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE changes (last INTEGER PRIMARY KEY, time INTEGER NOT NULL, sum INTEGER NOT NULL,
         sets BLOB NOT NULL) STRICT;
-    CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;";
+    CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;
+    CREATE TABLE catalog (id BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;";
 
 /// Makes a new, empty state in file `path`, which does not exist.
 pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {

@@ -27,6 +27,11 @@ impl Terms {
         Terms { trace, seen: BTreeMap::new(), led: BTreeMap::new() }
     }
 
+    /// Forgets the terms in which a node led, as a node does that is restored from a copy.
+    pub fn forget(&mut self, node: NodeId) {
+        self.led.retain(|(of, _), _| *of != node);
+    }
+
     /// Compares a replica with its earlier observations.
     pub fn look(&mut self, node: NodeId, status: &ReplicaStatus) {
         let ReplicaStatus { shard, term, leader, .. } = *status;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use aspen::backup::{self, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable};
 use aspen_client::{At, Client, Item, KeyRange, Lease, LeaseId, ScanOptions, Timestamp, after};
+use aspen_core::state::QuotaLimit;
 use madsim::time::{sleep, timeout};
 
 use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
@@ -16,12 +17,15 @@ use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
 /// Longer than any run, with any clock.
 const DAY: Duration = Duration::from_secs(86_400);
 
+const STEP: &str = "{step}number";
+
 /// Moments that are compared by their hash.
 const MOMENTS: usize = 6;
 
 pub fn start(site: &Site<'_>) -> WorkUnderWay {
     let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
     let mut clients: Vec<_> = (0..3).map(|_| site.client(write)).collect();
+    clients.push(site.client(change_quota));
     let followed = files.clone();
     clients.push(site.client(|worker| {
         let work = madsim::task::spawn_local(async move {
@@ -60,16 +64,43 @@ async fn write(worker: Worker) {
     }
 }
 
+/// Counts up the key [`STEP`], and after each step sets the limit of a quota to the same number.
+async fn change_quota(worker: Worker) {
+    let prefix = "{step}unused/*".parse().expect("it is a pattern");
+    for step in 1u64.. {
+        if !worker.goes_on().await {
+            return;
+        }
+        insist(|| worker.client.put(STEP, step.to_string())).await;
+        let limit = QuotaLimit { keys: Some(step), bytes: None };
+        insist(|| worker.client.set_quota(&prefix, Some(limit))).await;
+    }
+}
+
+/// The quota of a restored cluster must be that of its step, or of the step before.
+async fn compare_quota(client: &Client) {
+    let step = insist(|| client.get(STEP)).await;
+    let step = step.map_or(0, |it| String::from_utf8_lossy(it.value.as_bytes()).parse().unwrap());
+    let quotas = insist(|| client.quotas()).await;
+    let quota = quotas.iter().find(|it| it.prefix.to_string().starts_with("{step}"));
+    let limit = quota.and_then(|quota| quota.limit.keys).unwrap_or(0);
+    assert!(limit == step || limit + 1 == step, "restore: step {step} has the quota of {limit}");
+}
+
 /// Follows the cluster, and is killed after a time. Returns true if the folder has a moment then.
 async fn follow(client: &Client, files: &Files, for_ms: u64) -> bool {
     let (every, base_every) =
         (Duration::from_millis(200), Duration::from_secs(rand::random_range(1..8)));
     let options = FollowOptions { every, base_every, keep: None, rate: None };
-    let _ = timeout(Duration::from_millis(for_ms), backup::follow(client, files, options, |_| ()))
-        .await;
+    let _ = timeout(
+        Duration::from_millis(for_ms),
+        backup::follow(client, files, options, std::future::pending(), |_| ()),
+    )
+    .await;
     match backup::check(files, drop) {
         Ok(_) => true,
-        Err(BackupError::Incomplete { .. }) => false,
+        // The chain began again, and the kill came before its whole backup.
+        Err(BackupError::Incomplete { .. } | BackupError::NoMoment { .. }) => false,
         Err(_) if !files.folder().exists() => false,
         Err(error) => panic!("backup: after a kill {error}"),
     }
@@ -97,7 +128,9 @@ async fn check(client: Client, files: Files) {
     assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: another hash");
     restore(&client, &files, moment(), shards % 3 + 1).await;
 
-    lose_a_segment(&files.folder().join("changes"));
+    if lose_a_segment(&files.folder().join("changes")) {
+        assert!(backup::check(&files, drop).is_err(), "backup: it passes its check with a hole");
+    }
     for (time, expected) in hashes {
         match hash(&files, time) {
             Err(BackupError::NoMoment { .. }) => {}
@@ -129,16 +162,21 @@ async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -
     let (found, expected) =
         (saved(&store.client(), None).await, saved(client, Some(At::Time(time))).await);
     assert_eq!(found, expected, "restore: other keys on {shards} shards");
+    compare_quota(&store.client()).await;
     store.close().await;
     hash
 }
 
-fn lose_a_segment(changes: &Path) {
+/// Returns true if the segment was between two others.
+fn lose_a_segment(changes: &Path) -> bool {
     let all = (1..).map(|number| changes.join(format!("segment-{number}.json")));
     let all: Vec<_> = all.take_while(|file| file.exists()).collect();
-    if !all.is_empty() {
-        std::fs::remove_file(&all[rand::random_range(0..all.len())]).unwrap();
+    if all.is_empty() {
+        return false;
     }
+    let lost = rand::random_range(0..all.len());
+    std::fs::remove_file(&all[lost]).unwrap();
+    0 < lost && lost + 1 < all.len()
 }
 
 /// Ends the leases of a day: no lease may be left at the end of a run.

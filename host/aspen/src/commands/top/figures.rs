@@ -12,7 +12,7 @@ use aspen_core::protocol::{
     ClientUsage, ClusterInfo, NodeMetrics, NodeStatus, ReplicaStatus, RequestKind,
 };
 
-use crate::commands::diagnosis::Diagnosis;
+use crate::health::Diagnosis;
 use crate::print::{size, time};
 
 /// The answers of all nodes at a moment.
@@ -106,7 +106,7 @@ impl Figures {
         let change = Change { now, earlier, seconds };
         let statuses: Vec<NodeStatus> = now.nodes.iter().map(status).collect();
         Figures {
-            headline: headline(&Diagnosis { info: &now.info, nodes: statuses.iter().collect() }),
+            headline: headline(&Diagnosis::new(&now.info, statuses.iter().collect())),
             requests: RequestKind::ALL.iter().map(|kind| change.requests(*kind)).collect(),
             tables: vec![
                 change.nodes(),
@@ -169,17 +169,19 @@ fn log(look: &Look) -> Table {
 }
 
 fn status(node: &NodeMetrics) -> NodeStatus {
-    NodeStatus { node: node.node, shards: node.replicas.clone(), profiles: vec![] }
+    let mut shards = node.replicas.clone();
+    let system = shards
+        .iter()
+        .position(|it| it.shard == ShardId::SYSTEM)
+        .map(|at| Box::new(shards.remove(at)));
+    let (clock_ahead_ms, is_log_full) = (node.clock_ahead_ms, node.disk.log > node.disk.log_max);
+    NodeStatus { node: node.node, shards, profiles: vec![], system, clock_ahead_ms, is_log_full }
 }
 
 fn headline(diagnosis: &Diagnosis<'_>) -> String {
     let problems = diagnosis.problems();
     match &problems[..] {
-        [] => format!(
-            "all is well: nodes {}, shards {}",
-            diagnosis.nodes.len(),
-            diagnosis.info.shards
-        ),
+        [] => diagnosis.all_is_well(),
         [problem] => problem.clone(),
         [worst, others @ ..] => {
             format!("{} problems, see `aspen status`: {worst}", others.len() + 1)
@@ -263,7 +265,7 @@ impl Change<'_> {
 
     fn shards(&self) -> Table {
         let statuses: Vec<NodeStatus> = self.now.nodes.iter().map(status).collect();
-        let diagnosis = Diagnosis { info: &self.now.info, nodes: statuses.iter().collect() };
+        let diagnosis = Diagnosis::new(&self.now.info, statuses.iter().collect());
         let replicas = || self.now.nodes.iter().flat_map(|node| &node.replicas);
         let row = |(shard, best): (_, Option<(NodeId, &ReplicaStatus)>)| {
             let Some((_, best)) = best else { return vec![Cell::text(shard), Cell::text("none")] };

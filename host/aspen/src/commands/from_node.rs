@@ -1,0 +1,228 @@
+//! `aspen backup from-node`: quorum-loss recovery. Makes a backup from the data directories of
+//! stopped nodes, and reports what it may lack.
+
+use std::path::{Path, PathBuf};
+
+use aspen_client::{Timestamp, text_of};
+use aspen_functions::WasmFunctions;
+use aspen_node::{DoubtKind, LogEnd, Recovered, RecoveredShard, RecoverySource, recover};
+use clap::Args;
+use futures::executor::block_on;
+use serde_json::json;
+
+use crate::backup::{Files, Manifest, RecordsHash, save_recovered};
+use crate::commands::backup::{Encryption, interrupted, refused, refused_at, remove_spool};
+use crate::commands::backup_bar::Bar;
+use crate::commands::serving::{keep_files_private, stop_signal};
+use crate::failure::Failure;
+use crate::health::names;
+use crate::print::{exact_time, tell};
+
+const HELP: &str = "\
+Stop the nodes that are left, and copy their data directories to one machine. Give all of them:
+each shard is taken from the node that has most of it. The directories are only read.
+
+Examples:
+  aspen backup from-node n1 n2 n3 --dry-run    how far each node has each shard
+  aspen backup from-node n1 n2 n3 rescued      the backup, and a report of what may be lost
+  aspen restore rescued --data new             the first node of the new cluster";
+
+/// Transactions in doubt that are listed one by one.
+const DOUBTS_LISTED_MAX: usize = 100;
+
+/// `aspen backup from-node`
+#[derive(Clone, Debug, Args)]
+#[command(after_help = HELP)]
+pub struct FromNode {
+    /// The data directories of stopped nodes, then a new directory for the backup. It needs space
+    /// for a copy of each shard besides the backup.
+    #[arg(required = true, value_name = "DIRECTORY")]
+    pub directories: Vec<PathBuf>,
+    /// Only report how far each node has each shard. All directories are data directories then.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Save the other shards even if no directory has a replica of some shard. Its keys are lost.
+    #[arg(long)]
+    pub allow_missing_shards: bool,
+    #[command(flatten)]
+    pub encryption: Encryption,
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Makes the backup, or reports how far each node has each shard.
+pub async fn run(options: &FromNode) -> Result<(), Failure> {
+    keep_files_private();
+    let (files, _lock) = (!options.dry_run).then(|| claim(options)).transpose()?.unzip();
+    let temporary = options.dry_run.then(tempfile::tempdir).transpose();
+    let temporary = temporary.map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
+    let scratch = match (&files, &temporary) {
+        (Some(files), _) => files.folder().join(Manifest::SCRATCH),
+        (None, temporary) => temporary.iter().map(|it| it.path()).collect(),
+    };
+    let (done, result) = tokio_real::sync::oneshot::channel();
+    let (own, into, within) = (options.clone(), files.clone(), scratch.clone());
+    // The logs may hold calls, and functions need the stack that they have in apply.
+    let thread = std::thread::Builder::new().stack_size(aspen_store::APPLY_STACK_BYTES);
+    let work = move || drop(done.send(block_on(work(&own, into.as_ref(), &within))));
+    thread.spawn(work).map_err(|error| refused_at(&scratch, &error))?;
+    let made = tokio_real::select! {
+        made = result => made.unwrap_or_else(|_| Err(interrupted())),
+        () = stop_signal() => Err(interrupted()),
+    };
+    remove_spool(files.as_ref().filter(|_| made.is_err()).map_or(&scratch, Files::folder));
+    made
+}
+
+/// Prepares and locks the directory of the backup.
+fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
+    let (backup, data) =
+        options.directories.split_last().filter(|(_, data)| !data.is_empty()).ok_or_else(|| {
+            Failure::Usage {
+                message: "give data directories, then a directory for the backup".into(),
+            }
+        })?;
+    if backup.join("node.json").exists() {
+        return Err(refused_at(backup, &"it is a data directory: name the backup last"));
+    }
+    std::fs::create_dir_all(backup).map_err(|error| refused_at(backup, &error))?;
+    let is_inside = |data: &PathBuf| {
+        let both = backup.canonicalize().ok().zip(data.canonicalize().ok());
+        both.is_some_and(|(backup, data)| backup.starts_with(data))
+    };
+    if data.iter().any(is_inside) {
+        // This removes it only if it is empty.
+        let _ = std::fs::remove_dir(backup);
+        return Err(refused_at(backup, &"give a new directory, outside of the nodes' directories"));
+    }
+    let files = options.encryption.files(backup);
+    let lock = files.lock().map_err(refused)?;
+    Manifest::claim(&files).map_err(refused)?;
+    Ok((files, lock))
+}
+
+async fn work(options: &FromNode, files: Option<&Files>, scratch: &Path) -> Result<(), Failure> {
+    let data = &options.directories[..options.directories.len() - usize::from(files.is_some())];
+    let mut sources = vec![];
+    for (number, data) in data.iter().enumerate() {
+        let source = RecoverySource::open(data, &scratch.join(format!("log-{number}")));
+        sources.push(source.map_err(|error| unreadable(data, &error))?);
+    }
+    let done = match files {
+        Some(files) => save(options, &sources, files, scratch).await,
+        None => survey(data, &sources, options.json).await,
+    };
+    for source in sources {
+        // It is a copy.
+        let _ = source.log.close().await;
+    }
+    done
+}
+
+async fn save(
+    options: &FromNode,
+    sources: &[RecoverySource],
+    files: &Files,
+    scratch: &Path,
+) -> Result<(), Failure> {
+    let failed = |message| Failure::Refused { message };
+    let functions = WasmFunctions::new(Default::default()).map_err(|it| failed(text_of(&it)))?;
+    let bar = Bar::new("copied");
+    let rebuilt = |shard| bar.bar.set_message(format!("{shard} is rebuilt"));
+    let recovered = recover(sources, scratch, &functions, rebuilt).await;
+    let mut recovered = recovered.map_err(|error| failed(text_of(&error)))?;
+    for (node, shard, reason) in &recovered.unreadable {
+        eprintln!("aspen: warning: {shard} on {node} cannot be read: {}", without_remedy(reason));
+    }
+    let missing = recovered.missing();
+    if !missing.is_empty() && !options.allow_missing_shards {
+        return Err(failed(format!(
+            "no directory has a readable replica of {}: add the directories of other nodes, \
+             restore an earlier backup, or save the rest with --allow-missing-shards",
+            names(&missing)
+        )));
+    }
+    let differences = differences(&recovered);
+    let manifest = save_recovered(&mut recovered, differences.clone(), files, |it| bar.add(it));
+    let manifest = manifest.map_err(refused)?;
+    let (time, hash) = (Timestamp::new(manifest.time), RecordsHash::of_manifest(&manifest));
+    bar.end("saved", options.json, manifest.totals(), hash, &[(time, time)], &differences)?;
+    if differences.is_empty() && !options.json {
+        eprintln!(
+            "the directories hold a quorum of every shard: no acknowledged write is lost, unless one \
+             of them is an older copy or a replaced node's"
+        );
+    }
+    Ok(())
+}
+
+/// Returns what the recovered state may lack.
+fn differences(recovered: &Recovered) -> Vec<String> {
+    let lost = |RecoveredShard { shard, node, time, .. }: &RecoveredShard| {
+        format!("{shard} is from {node}: writes since {} may be lost", exact_time(*time))
+    };
+    let incomplete = || recovered.shards.iter().filter(|shard| !shard.is_complete);
+    let mut lines: Vec<String> = incomplete().map(lost).collect();
+    let missing = recovered.missing();
+    if !missing.is_empty() {
+        lines.push(format!("all keys and schedules of {} are lost", names(&missing)));
+    }
+    let earliest = incomplete().map(|shard| shard.time).min();
+    if let Some(time) = earliest.filter(|_| recovered.router.shards() > 1) {
+        lines.push(format!("cross-shard transactions since {} may be partial", exact_time(time)));
+    }
+    lines.extend(recovered.doubts.iter().take(DOUBTS_LISTED_MAX).map(|doubt| {
+        let (txn, shard) = (doubt.txn, doubt.shard);
+        match doubt.kind {
+            DoubtKind::Partial => format!("transaction {txn} lacks its writes on {shard}"),
+            DoubtKind::RolledBack => {
+                format!("transaction {txn} is rolled back on {shard}, but may have committed")
+            }
+        }
+    }));
+    if let Some(more @ 1..) = recovered.doubts.len().checked_sub(DOUBTS_LISTED_MAX) {
+        lines.push(format!("{more} more transactions are partial or in doubt"));
+    }
+    if recovered.policy.is_none() {
+        lines.push("the access policy is lost: no replica of the system group is readable".into());
+    }
+    lines
+}
+
+async fn survey(data: &[PathBuf], sources: &[RecoverySource], json: bool) -> Result<(), Failure> {
+    for (data, source) in data.iter().zip(sources) {
+        let node = source.identity.node;
+        for LogEnd { shard, last, time } in
+            source.log_ends().await.map_err(|error| unreadable(data, &error))?
+        {
+            let line = json!({
+                "node": node.get(), "shard": shard.get(), "term": last.map(|last| last.0),
+                "last": last.map(|last| last.1), "time_ms": time.map(Timestamp::get),
+            });
+            let end = last.map_or("no replica".into(), |(term, index)| {
+                let time = time.map_or("an unknown time".into(), exact_time);
+                format!("term {term}, entry {index}, of {time}")
+            });
+            tell(json, &format!("{shard} on {node}: {end}"), &line)?;
+        }
+    }
+    Ok(())
+}
+
+fn unreadable(data: &Path, error: &(dyn std::error::Error + 'static)) -> Failure {
+    let text = text_of(error);
+    let message = match without_remedy(&text) {
+        cause if cause == text => text,
+        cause => format!(
+            "{} cannot be read ({cause}): keep the directory, and continue without it",
+            data.display()
+        ),
+    };
+    Failure::Refused { message }
+}
+
+/// The remedy of a storage error is to remove the replica. Here it may be the last copy.
+fn without_remedy(error: &str) -> &str {
+    error.split_once(": remove th").map_or(error, |(cause, _)| cause)
+}

@@ -1,0 +1,13 @@
+//! The health of a running cluster: one list of checks, for `status`, `doctor`, `top` and metrics.
+//!
+//! Guarantees that a cluster passes only if every group has a leader, and every replica runs, votes
+//! and makes progress. It then tolerates as many failures as its replication allows. Out of scope:
+//! printing, and the check of a stopped node's directory.
+
+mod diagnosis;
+mod checks;
+mod observe;
+
+pub use checks::{CHECKS, Check};
+pub use diagnosis::{Diagnosis, names};
+pub use observe::Observation;

@@ -1,0 +1,118 @@
+//! Membership changes and health while nodes fail: a replacement that dies, a restored data
+//! directory, and clients of a cluster with dead shards.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use aspen_client::Client;
+
+use crate::backup::{copy, ok};
+use crate::recovery::{cluster, directories, until_healthy};
+use crate::server::{Server, path, run};
+
+fn start(dir: &std::path::Path, args: &[&str]) -> Server {
+    Server::start(&[&["node", "--data", path(dir)], args].concat())
+}
+
+/// Loses n3, lets n4 join with `options`, and loses n4. The other two must stay in control.
+fn lose_the_replacement(options: &[&str], before_its_loss: impl Fn(&[PathBuf])) {
+    let (_root, dirs) = directories(4);
+    let mut servers = cluster(&dirs[..3], "2", "3");
+    ok(&dirs[0], &["access", "role", "reader", "read"]);
+    servers.pop().unwrap().kill();
+    let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "2"]);
+    assert!(code != 0 && refusal.contains("majority"), "{refusal}");
+    let replacement = start(&dirs[3], &[&["--join", path(&dirs[0])], options].concat());
+    before_its_loss(&dirs);
+    replacement.kill();
+    ok(&dirs[0], &["cluster", "remove-node", "4"]);
+    assert_eq!(ok(&dirs[0], &["get", "k1"]), "v1");
+}
+
+#[test]
+fn process_cluster_survives_a_replacement_that_dies_at_once() {
+    lose_the_replacement(&["--replace", "3"], |_| ());
+}
+
+#[test]
+fn process_cluster_survives_a_node_that_joins_beside_a_dead_one_and_dies() {
+    lose_the_replacement(&[], |dirs| {
+        // These wait for the new node's replica of the system group, and then give its leader
+        // several rounds in which to make it a voter.
+        for role in ["a", "b"] {
+            ok(&dirs[3], &["access", "role", role, "read"]);
+        }
+        let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "4"]);
+        assert!(code != 0 && refusal.contains("n3 does not answer"), "{refusal}");
+    });
+}
+
+#[test]
+fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
+    let (root, dirs) = directories(3);
+    let mut servers: Vec<_> = cluster(&dirs, "1", "3").into_iter().map(Some).collect();
+    let status: Vec<serde_json::Value> =
+        serde_json::from_str(&ok(&dirs[0], &["status", "--json"])).unwrap();
+    let leader = status[0]["leader"].as_u64().unwrap() as usize - 1;
+    let (restored, other, older) = ((leader + 1) % 3, (leader + 2) % 3, root.path().join("older"));
+    servers[restored].take().unwrap().interrupt();
+    copy(&dirs[restored], &older);
+    let follower = start(&dirs[restored], &[]);
+    ok(&dirs[leader], &["put", "k1", "later"]);
+    // The follower has applied the write, and the next one shows that the leader knows so.
+    until_healthy(&dirs[leader]);
+    servers[other].take().unwrap().interrupt();
+    ok(&dirs[leader], &["put", "k2", "later"]);
+    let third = start(&dirs[other], &[]);
+    until_healthy(&dirs[leader]);
+    follower.kill();
+    std::fs::remove_dir_all(&dirs[restored]).unwrap();
+    std::fs::rename(&older, &dirs[restored]).unwrap();
+
+    let _follower = start(&dirs[restored], &[]);
+    until_healthy(&dirs[leader]);
+    third.interrupt();
+    ok(&dirs[leader], &["put", "k3", "by the leader and the restored follower"]);
+}
+
+#[test]
+fn process_cluster_with_dead_shards_serves_stale_reads_and_its_other_shards() {
+    let (root, dirs) = directories(5);
+    let mut servers = cluster(&dirs, "8", "3");
+    let placed = ok(&dirs[0], &["status", "--json"]);
+    let placed: Vec<serde_json::Value> = serde_json::from_str(&placed).unwrap();
+    let nodes = |shard: u16| {
+        let replicas = placed.iter().filter(|it| it["shard"] == shard);
+        replicas.map(|it| it["node"].as_u64().unwrap()).collect::<Vec<_>>()
+    };
+    let dead = &nodes(0)[1..];
+    let alive = |shard: &u16| nodes(*shard).iter().filter(|id| !dead.contains(id)).count();
+    let healthy = (1..8).find(|shard| alive(shard) >= 2).unwrap();
+    let first = &dirs[nodes(0)[0] as usize - 1];
+    let runtime = tokio_real::runtime::Runtime::new().unwrap();
+    let ticket = std::fs::read_to_string(first.join("ticket")).unwrap();
+    let client = runtime.block_on(Client::connect(&ticket)).unwrap();
+    dead.iter().rev().for_each(|id| servers.remove(*id as usize - 1).kill());
+
+    let key = |shard: u16| {
+        let mut keys = (0..).map(|number| format!("new{number}"));
+        keys.find(|key| client.router().shard(key.as_bytes()).get() == shard).unwrap()
+    };
+    runtime.block_on(async {
+        tokio_real::select! {
+            biased;
+            ended = client.put(key(0), "v") => panic!("the dead shard was first: {ended:?}"),
+            put = client.put(key(healthy), "v") => put.unwrap(),
+        }
+    });
+    let begun = Instant::now();
+    for _ in 0..3 {
+        let keys = ok(first, &["scan", "k", "--stale", "any", "--limit", "0", "--keys-only"]);
+        assert_eq!(keys.lines().count(), 20, "after {:?}", begun.elapsed());
+    }
+    let file = root.path().join("checks.prom");
+    assert_eq!(run(first, &["status", "--metrics-file", path(&file)]).0, 1);
+    let metrics = std::fs::read_to_string(file).unwrap();
+    assert!(metrics.contains("aspen_check_problems{check=\"node_down\"} 2\n"), "{metrics}");
+    runtime.shutdown_timeout(Duration::ZERO);
+}

@@ -1,0 +1,165 @@
+//! `aspen backup from-node`: a cluster that has lost its quorum comes back from the disks that are left.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use aspen_tests::guests::component;
+use tempfile::TempDir;
+
+use crate::backup::{ok, records, restored};
+use crate::server::{Server, path, run};
+
+/// Returns the data directories of some nodes, and the directory that holds them.
+pub fn directories(nodes: usize) -> (TempDir, Vec<PathBuf>) {
+    let root = tempfile::tempdir().unwrap();
+    let dirs = (1..=nodes).map(|n| root.path().join(format!("n{n}"))).collect();
+    (root, dirs)
+}
+
+/// Waits until `aspen status` succeeds, and all replicas of each shard have the same revision.
+pub fn until_healthy(dir: &Path) {
+    let until = Instant::now() + Duration::from_secs(120);
+    loop {
+        let (code, status, problems) = run(dir, &["status", "--json"]);
+        let replicas: Vec<serde_json::Value> = serde_json::from_str(&status).unwrap_or_default();
+        let is_alike = |one: &serde_json::Value| {
+            replicas
+                .iter()
+                .all(|it| it["shard"] != one["shard"] || it["revision"] == one["revision"])
+        };
+        if code == 0 && replicas.iter().all(is_alike) {
+            return;
+        }
+        assert!(Instant::now() < until, "{problems}");
+    }
+}
+
+/// Starts a balanced cluster with 21 keys.
+pub fn cluster(dirs: &[PathBuf], shards: &str, replicas: &str) -> Vec<Server> {
+    let first = &dirs[0];
+    let founding =
+        ["node", "--data", path(first), "--init", "--shards", shards, "--replicas", replicas];
+    let join = |dir: &PathBuf| Server::start(&["node", "--data", path(dir), "--join", path(first)]);
+    let servers =
+        [Server::start(&founding)].into_iter().chain(dirs[1..].iter().map(join)).collect();
+    ok(first, &["cluster", "rebalance"]);
+    for number in 0..20 {
+        ok(first, &["put", &format!("k{number}"), &format!("v{number}")]);
+    }
+    ok(first, &["put", "short", "lived", "--ttl", "1h"]);
+    until_healthy(first);
+    servers
+}
+
+#[test]
+fn process_cluster_without_its_majority_comes_back_from_one_node() {
+    let (folder, dirs) = directories(3);
+    let servers = cluster(&dirs, "2", "3");
+    let (first, third) = (&dirs[0], &dirs[2]);
+    // With an access list the data are read as well: whoever has the disk has everything.
+    ok(first, &["access", "role", "reader", "read"]);
+    let before = records(first);
+    ok(third, &["scan", "--json", "--limit", "0"]);
+    let backup = folder.path().join("backup");
+    let busy = run(first, &["backup", "from-node", path(third), path(&backup)]);
+    assert!(busy.0 == 1 && busy.2.contains("in use"), "{busy:?}");
+    until_healthy(first);
+    servers.into_iter().for_each(Server::kill);
+    std::fs::remove_dir_all(first).unwrap();
+    std::fs::remove_dir_all(&dirs[1]).unwrap();
+
+    let ends = ok(third, &["backup", "from-node", path(third), "--dry-run"]);
+    assert!(ends.starts_with("s0 on n3: term ") && ends.contains("\ns1 on n3: term "), "{ends}");
+    let files = || {
+        let read = |file: &str| std::fs::read(third.join(file)).unwrap();
+        ["log.redb", "shard-0/state-1.db", "node.json"].map(read)
+    };
+    let untouched = files();
+    let inside = run(third, &["backup", "from-node", path(third), path(&third.join("backup"))]);
+    assert!(inside.0 == 1 && inside.2.contains("outside of the nodes"), "{inside:?}");
+    assert!(!third.join("backup").exists());
+    let (code, told, errors) = run(third, &["backup", "from-node", path(third), path(&backup)]);
+    assert!(code == 0 && told.starts_with("saved: 21 keys, "), "{told}{errors}");
+    assert!(files() == untouched, "it may be the last copy");
+    // A backup of another node must not go on where this one ended.
+    let again = run(third, &["backup", "from-node", path(third), path(&backup)]);
+    assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
+    assert!(errors.contains("s1 is from n3: writes since"), "{errors}");
+    let left: Vec<_> =
+        folder.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
+    assert_eq!(left.len(), 2, "the copy is gone: {left:?}");
+    let new = folder.path().join("new");
+    let _server = restored(&backup, &new, &[]);
+    assert_eq!(records(&new), before);
+    ok(&new, &["put", "k1", "again"]);
+    assert!(ok(&new, &["access"]).contains("reader"));
+}
+
+#[test]
+fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
+    let (folder, dirs) = directories(3);
+    let servers = cluster(&dirs, "2", "1");
+    servers.into_iter().for_each(Server::interrupt);
+    let refused = |data: &Path, want: &str| {
+        let backup = folder.path().join("backup");
+        let (code, _, errors) = run(data, &["backup", "from-node", path(data), path(&backup)]);
+        assert!(code == 1 && errors.contains(want), "{code} {errors}");
+    };
+    let held = |dir: &&PathBuf| dir.join("shard-0").exists() != dir.join("shard-1").exists();
+    let (one, part) = (dirs.iter().find(held).unwrap(), folder.path().join("part"));
+    refused(one, "--allow-missing-shards");
+    let saved =
+        run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
+    assert!(saved.0 == 0 && saved.2.contains("all keys and schedules of s"), "{saved:?}");
+    refused(&folder.path().join("none"), "holds no Aspen node");
+    // A log that was cut to nothing is lost: with a new one the node could vote twice.
+    std::fs::write(dirs[0].join("log.redb"), "").unwrap();
+    refused(&dirs[0], "keep the directory, and continue without it");
+    let started = Server::try_start(&["node", "--data", path(&dirs[0])]);
+    assert!(
+        started.is_err_and(|error| error.contains("log.redb")),
+        "the node starts without its log"
+    );
+}
+
+#[test]
+fn process_cluster_of_five_comes_back_from_three_directories() {
+    let (root, dirs) = directories(5);
+    let servers = cluster(&dirs, "8", "3");
+    let before = records(&dirs[0]);
+    servers.into_iter().for_each(Server::kill);
+    let (backup, new) = (root.path().join("backup"), root.path().join("new"));
+    let left = dirs[..3].iter().map(|dir| path(dir));
+    let args: Vec<_> =
+        ["backup", "from-node"].into_iter().chain(left).chain([path(&backup)]).collect();
+    let (code, saved, report) = run(&dirs[0], &args);
+    assert!(code == 0 && report.contains("may be lost"), "{saved}{report}");
+    let _server = restored(&backup, &new, &[]);
+    assert_eq!(records(&new), before);
+}
+
+#[test]
+fn process_recovery_needs_no_change_log_and_runs_no_schedule() {
+    let (root, dirs) = directories(1);
+    let (mut servers, dir) = (cluster(&dirs, "2", "1"), &dirs[0]);
+    let (bank, backup) = (root.path().join("bank.wasm"), root.path().join("backup"));
+    std::fs::write(&bank, component("bank")).unwrap();
+    ok(dir, &["upload", path(&bank), "--name", "bank"]);
+    ok(dir, &["retention", "--time", "0"]);
+    ok(dir, &["schedule", "each", "bank", "touch", "--key", "k", "--every", "1s"]);
+    servers.remove(0).kill();
+    // The schedule is due during each later attempt. All of them must find the same state.
+    let begun = Instant::now();
+    let manifest = || {
+        let (code, _, report) = run(dir, &["backup", "from-node", path(dir), path(&backup)]);
+        assert!(code == 0 && report.contains("no acknowledged write is lost"), "{report}");
+        let manifest = std::fs::read_to_string(backup.join("manifest.json")).unwrap();
+        std::fs::remove_dir_all(&backup).unwrap();
+        manifest
+    };
+    let first = manifest();
+    assert!(first.contains("\"name\": \"each\""), "{first}");
+    while begun.elapsed() < Duration::from_millis(1_500) {
+        assert_eq!(manifest(), first);
+    }
+}

@@ -1,0 +1,57 @@
+//! The progress of all consumers, for health checks. It only reads.
+
+use aspen_core::ids::Timestamp;
+use futures::FutureExt;
+
+use super::{TAG, place_of, without_consumers};
+use crate::client::Client;
+use crate::error::RequestError;
+use crate::watch::{WatchFrom, WatchOptions};
+
+/// How far a consumer has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConsumerProgress {
+    /// No change waits for it.
+    Current,
+    /// The commit time of the oldest change that it has not committed.
+    Behind(Timestamp),
+    /// The change log has dropped changes that it has not committed.
+    Expired,
+    /// It waits for an operator after a restore.
+    Paused,
+}
+
+impl Client {
+    /// Returns the name and the progress of each consumer, in order of names. Needs the permission
+    /// to read the cursors and the ranges of the consumers.
+    pub async fn consumers(&self) -> Result<Vec<(String, ConsumerProgress)>, RequestError> {
+        let mut all = vec![];
+        for cursor in self.cursors().await? {
+            let key = cursor.key.to_string();
+            let name = key.strip_prefix(TAG).and_then(|rest| rest.strip_suffix("}cursor"));
+            let Some((name, place)) = name.zip(place_of(cursor.record.value.as_bytes()).ok())
+            else {
+                continue;
+            };
+            let Ok((range, _)) = place.clone().open(self.cluster_id()) else {
+                all.push((name.into(), ConsumerProgress::Paused));
+                continue;
+            };
+            let from = WatchFrom::Token(place);
+            let options = WatchOptions { from, before: false, keys_only: true };
+            let progress = match self.watch(range, options).await {
+                Err(RequestError::Compacted { .. }) => ConsumerProgress::Expired,
+                watch => {
+                    // A new watch has the first page of each shard already.
+                    let mut watch = watch?;
+                    let sets = std::iter::from_fn(|| watch.next().now_or_never()?.ok());
+                    let oldest = sets.filter_map(without_consumers).map(|set| set.time).min();
+                    oldest.map_or(ConsumerProgress::Current, ConsumerProgress::Behind)
+                }
+            };
+            all.push((name.into(), progress));
+        }
+        Ok(all)
+    }
+}

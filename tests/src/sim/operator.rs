@@ -1,0 +1,103 @@
+//! An operator whose machines fail in the middle of the work: a replacement that dies, and a data
+//! directory that is restored from an older copy.
+//!
+//! Each story ends with the guarantee of `aspen status`: the cluster becomes healthy, and a healthy
+//! cluster survives the loss of one more node. Out of scope: quorum loss (`quorum_loss.rs`).
+
+use std::time::Duration;
+
+use aspen::health::Observation;
+use aspen_client::{Client, RequestError};
+use madsim::time::{Instant, sleep};
+
+use super::addresses::node_address;
+use super::cluster::SimCluster;
+use super::invariants::liveness;
+use super::join::{join, remove, until_done, until_settled};
+use super::site::insist;
+use super::trace::Trace;
+
+/// The time in which a cluster whose nodes all run must pass its health checks.
+const HEALTHY_WAIT: Duration = Duration::from_secs(60);
+
+/// Sleeps for a random time.
+pub async fn pause(ms_max: u64) {
+    sleep(Duration::from_millis(rand::random_range(0..ms_max))).await;
+}
+
+/// A node is lost, and so is the node that joins in its place, at any step of the change.
+pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: &Trace) {
+    let (lost, spare) = (rand::random_range(1..=cluster.founders), cluster.founders + 1);
+    let old = cluster.node_id(lost).expect("it is a founder");
+    trace.event(format_args!("n{lost} is lost"));
+    cluster.crash(lost).await;
+    sleep(Duration::from_secs(2)).await;
+    assert!(!problems(client).await.is_empty(), "health: all is well without n{lost}");
+
+    let (address, never) = (node_address(spare), |_: &RequestError| false);
+    let new = until_done("adding a node", || client.add_node(&address), never).await;
+    let new = new.expect("only a removal can be done before");
+    let info =
+        until_settled("a new node", client, |it| it.placement.nodes.contains_key(&new)).await;
+    let peers = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
+    cluster.seat(spare, new, peers.collect());
+    cluster.restart(spare);
+    pause(6_000).await;
+    if rand::random() {
+        until_done("removing a node", || client.remove_node(old), never).await;
+        pause(2_000).await;
+    }
+    trace.event(format_args!("n{spare}, its replacement, is lost"));
+    cluster.crash(spare).await;
+    liveness::check(client, cluster.shards).await;
+    remove(client, new).await;
+    cluster.unseat(spare);
+    join(cluster, lost, client, trace).await;
+    survive_one_more(cluster, lost, client, trace).await;
+}
+
+/// A node starts from a copy of its directory that lacks entries which it has acknowledged.
+pub async fn roll_back(cluster: &SimCluster, client: &Client, trace: &Trace) {
+    let (number, spare) = (rand::random_range(1..=cluster.founders), cluster.founders + 1);
+    let node = cluster.node_id(number).expect("it is a founder");
+    trace.event(format_args!("the directory of n{number} is copied"));
+    cluster.crash(number).await;
+    cluster.copy_folder(number, spare);
+    cluster.restart(number);
+    sleep(Duration::from_secs(3)).await;
+    pause(5_000).await;
+
+    trace.event(format_args!("n{number} is restored from the copy"));
+    cluster.crash(number).await;
+    // Only a leader knows what a follower has acknowledged: see docs/design/recovery.md.
+    liveness::check(client, cluster.shards).await;
+    cluster.seat(number, node, vec![]);
+    cluster.copy_folder(spare, number);
+    cluster.unseat(spare);
+    cluster.restart(number);
+    survive_one_more(cluster, number, client, trace).await;
+}
+
+async fn problems(client: &Client) -> Vec<String> {
+    insist(|| Observation::of(client)).await.diagnosis().problems()
+}
+
+/// Waits until the cluster is healthy, then stops another node than `repaired`.
+async fn survive_one_more(cluster: &SimCluster, repaired: u8, client: &Client, trace: &Trace) {
+    let until = Instant::now() + HEALTHY_WAIT;
+    loop {
+        let mut problems = problems(client).await;
+        // The simulator's clocks are wrong on purpose.
+        problems.retain(|problem| !problem.contains("clock"));
+        if problems.is_empty() {
+            break;
+        }
+        assert!(Instant::now() < until, "health: the cluster does not recover: {problems:?}");
+        sleep(Duration::from_millis(200)).await;
+    }
+    let other = 1 + (repaired + rand::random_range(0..cluster.founders - 1)) % cluster.founders;
+    trace.event(format_args!("all is well, and n{other} is lost"));
+    cluster.crash(other).await;
+    liveness::check(client, cluster.shards).await;
+    cluster.restart(other);
+}
