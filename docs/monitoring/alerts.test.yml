@@ -72,3 +72,17 @@ tests:
             exp_annotations:
               summary: The followed backup lacks more than five minutes.
               remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen retention`).
+  - interval: 1m
+    input_series:
+      - series: aspen_check_problems{check="replica_stalled"}
+        values: 0 1 0 1 1 1
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: AspenCheckFails
+      - eval_time: 5m
+        alertname: AspenCheckFails
+        exp_alerts:
+          - exp_labels: {severity: page, check: replica_stalled}
+            exp_annotations:
+              summary: The check replica_stalled of `aspen status` fails.
+              remedy: Run `aspen status`. It names the nodes, and what to do.

@@ -51,3 +51,10 @@ groups:
         annotations:
           summary: The followed backup lacks more than five minutes.
           remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen retention`).
+      - alert: AspenCheckFails
+        expr: aspen_check_problems > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: The check {{ $labels.check }} of `aspen status` fails.
+          remedy: Run `aspen status`. It names the nodes, and what to do.
