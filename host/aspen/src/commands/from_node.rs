@@ -71,7 +71,10 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
         made = result => made.unwrap_or_else(|_| Err(interrupted())),
         () = stop_signal() => Err(interrupted()),
     };
-    remove_spool(files.as_ref().filter(|_| made.is_err()).map_or(&scratch, Files::folder));
+    // The root of a file system stays. The same command discards what is left in it.
+    let failed =
+        files.as_ref().filter(|it| made.is_err() && !it.folder().join("lost+found").exists());
+    remove_spool(failed.map_or(&scratch, Files::folder));
     made
 }
 

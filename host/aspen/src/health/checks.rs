@@ -173,7 +173,9 @@ fn replica_count(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         "{} can have {wanted} replicas: `aspen cluster rebalance` makes them",
         names(&short)
     );
-    (!short.is_empty()).then_some(line).into_iter().collect()
+    let system = "the system group has fewer than 3 voters: wait for the new nodes to catch up";
+    let system = diagnosis.lacks_system_voters().then(|| system.into());
+    (!short.is_empty()).then_some(line).into_iter().chain(system).collect()
 }
 
 fn replica_warning(diagnosis: &Diagnosis<'_>) -> Vec<String> {
@@ -352,6 +354,9 @@ mod tests {
         starts(of_nodes(|nodes| nodes[0].shards[0].time_ahead_ms = 61_000), "shard_clock: ");
         starts(of_nodes(|nodes| nodes[2].clock_ahead_ms = -5_500), "node_clock: the clock of n3");
         starts(of_nodes(|nodes| nodes[2].is_log_full = true), "log_size: n3");
+        let learner =
+            |nodes: &mut [NodeStatus]| nodes[0].system.as_mut().unwrap().replicas[2].1 = false;
+        starts(of_nodes(learner), "replica_count: the system group has fewer than 3 voters");
         const STALLED: [(NodeId, ShardId); 1] = [(NodeId::new(3), ShardId::new(0))];
         starts(failing(|_| (), |it| it.stalled = &STALLED), "replica_stalled: s0 on n3");
         let consumer = |progress, now| {

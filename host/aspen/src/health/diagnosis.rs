@@ -67,6 +67,12 @@ impl<'a> Diagnosis<'a> {
         self.without_leader().into_iter().any(|shard| self.has_quorum(shard))
     }
 
+    /// Returns true if all nodes answer, and the system group lacks the three voters that they allow.
+    pub fn lacks_system_voters(&self) -> bool {
+        let nodes = self.info.placement.nodes.values().filter(|node| !node.leaves).count();
+        nodes >= 3 && self.silent().is_empty() && self.voters(ShardId::SYSTEM).len() < 3
+    }
+
     /// Returns the nodes of the placement map that have not answered.
     pub fn silent(&self) -> Vec<NodeId> {
         let answers = |id: &NodeId| self.nodes.iter().any(|node| node.node == *id);

@@ -53,8 +53,8 @@ impl Observation {
             if let Some(first) = &lagging {
                 found.retain(|replica, position| first.get(replica) == Some(position));
             }
-            let is_electing = diagnosis.may_elect() && Instant::now() < until;
-            if is_over || found.is_empty() && !is_electing {
+            let is_changing = diagnosis.may_elect() || diagnosis.lacks_system_voters();
+            if is_over || found.is_empty() && (!is_changing || Instant::now() >= until) {
                 let is_led = diagnosis.without_leader().is_empty();
                 let consumers = if is_led { consumers(client).await } else { vec![] };
                 let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -51,9 +51,11 @@ fn process_cluster_survives_a_node_that_joins_beside_a_dead_one_and_dies() {
 fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
     let (root, dirs) = directories(3);
     let mut servers: Vec<_> = cluster(&dirs, "1", "3").into_iter().map(Some).collect();
-    let status: Vec<serde_json::Value> =
-        serde_json::from_str(&ok(&dirs[0], &["status", "--json"])).unwrap();
-    let leader = status[0]["leader"].as_u64().unwrap() as usize - 1;
+    let of_shard = |dir, member: &str| {
+        let status: serde_json::Value = ok(dir, &["status", "--json"]).parse().unwrap();
+        status[0][member].as_u64().unwrap()
+    };
+    let (leader, term) = (of_shard(&dirs[0], "leader") as usize - 1, of_shard(&dirs[0], "term"));
     let (restored, other, older) = ((leader + 1) % 3, (leader + 2) % 3, root.path().join("older"));
     servers[restored].take().unwrap().interrupt();
     copy(&dirs[restored], &older);
@@ -69,8 +71,12 @@ fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
     std::fs::remove_dir_all(&dirs[restored]).unwrap();
     std::fs::rename(&older, &dirs[restored]).unwrap();
 
-    let _follower = start(&dirs[restored], &[]);
+    let follower = start(&dirs[restored], &[]);
     until_healthy(&dirs[leader]);
+    // A later leader would not know what the follower had acknowledged.
+    if of_shard(&dirs[leader], "term") == term {
+        follower.says("s0: the log went backwards");
+    }
     third.interrupt();
     ok(&dirs[leader], &["put", "k3", "by the leader and the restored follower"]);
 }

@@ -40,7 +40,7 @@ impl Replica {
     /// Stops voting until the log has `acknowledged` again, which the leader knows it once had.
     pub async fn note_reverted(&self, acknowledged: LogId) -> io::Result<()> {
         if self.log.promised() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
-            tracing::warn!(
+            tracing::error!(
                 "{}: the log went backwards and lacks entries up to {}, as after a restore of the \
                  data directory; this replica does not vote until it has caught up",
                 self.id,

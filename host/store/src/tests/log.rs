@@ -237,6 +237,26 @@ fn storage_log_of_another_form_is_refused_with_the_remedy() {
     }
 }
 
+#[test]
+fn storage_log_that_went_backwards_keeps_its_promise_until_it_has_caught_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let promised_after = async |index, acknowledged| {
+        let log = open_log(dir.path()).unwrap();
+        let mut shard = log.shard(SHARD);
+        append(&mut shard, vec![entry(1, index, 10)]).await.await.unwrap().unwrap();
+        shard.promise(log_id(1, acknowledged)).await.unwrap();
+        let promised = shard.promised();
+        log.close().await.unwrap();
+        promised
+    };
+    run(async {
+        assert_eq!(promised_after(1, 1).await, None);
+        assert_eq!(promised_after(2, 4).await, Some(log_id(1, 4)));
+        assert_eq!(promised_after(3, 1).await, Some(log_id(1, 4)));
+        assert_eq!(promised_after(4, 1).await, None);
+    });
+}
+
 /// A replica that is moved away leaves its vote and how far its log reached, and nothing else; should it
 /// come back, its log begins anew. Its neighbour notices nothing.
 #[test]
