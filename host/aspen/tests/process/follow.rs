@@ -11,6 +11,7 @@ use aspen_tests::guests::{component, padded};
 use serde_json::Value as Json;
 
 use crate::backup::{copy, ok, random_moment, read_by_python, records, restored};
+use crate::restore::with_checksum;
 use crate::server::{aspen, path, run};
 use crate::txn::Node;
 
@@ -281,7 +282,7 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
 
     // Without one of its segments there is nothing between.
     let holed = at("holed");
-    copy_all(&backup, &holed);
+    copy(&backup, &holed);
     let segments = |backup: &Path| -> Vec<PathBuf> {
         let files = backup.join("changes").read_dir().unwrap().map(|file| file.unwrap().path());
         files.filter(|file| file.extension().is_some_and(|it| it == "json")).collect()
@@ -296,7 +297,7 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     restore(&holed, times[2], "it has every moment from");
 
     let damaged = at("damaged");
-    copy_all(&backup, &damaged);
+    copy(&backup, &damaged);
     let file = damaged
         .join("changes")
         .join(changed[1].with_extension("1.changes.gz").file_name().unwrap());
@@ -327,22 +328,13 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
         (newest.as_str(), "number", Json::from(0), "is damaged: it is segment 0"),
     ] {
         let (edited, data) = (backup.with_file_name(field), backup.with_file_name("never"));
-        copy_all(backup, &edited);
+        copy(backup, &edited);
         let file = edited.join(file);
         let mut manifest: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
         manifest[field] = value;
-        std::fs::write(&file, manifest.to_string()).unwrap();
+        std::fs::write(&file, with_checksum(manifest)).unwrap();
         refused(&other.dir, &["backup", "check", path(&edited)], reason);
         refused(&other.dir, &["restore", path(&edited), "--data", path(&data)], reason);
-    }
-}
-
-fn copy_all(from: &Path, to: &Path) {
-    std::fs::create_dir(to).unwrap();
-    for folder in from.read_dir().unwrap().map(|folder| folder.unwrap().path()) {
-        if folder.is_dir() {
-            copy(&folder, &to.join(folder.file_name().unwrap()));
-        }
     }
 }
 

@@ -217,7 +217,7 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
 }
 
 /// Returns the text of an edited manifest, with the checksum that docs/backup-format.md describes.
-fn with_checksum(mut manifest: Json) -> String {
+pub fn with_checksum(mut manifest: Json) -> String {
     let Some(members) = manifest.as_object_mut() else { return manifest.to_string() };
     members.remove("checksum");
     let covered = manifest.to_string().strip_suffix('}').unwrap().to_string() + ",\"checksum\":\"";
