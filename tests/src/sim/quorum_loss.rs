@@ -33,7 +33,7 @@ fn keys(number: u64) -> [String; 2] {
     ["a", "b"].map(|half| format!("pair/{number}/{half}"))
 }
 
-/// Tells the story once.
+/// Runs the scenario once.
 pub async fn lose_quorum(cluster: &SimCluster, trace: &Trace) {
     let ledger = Arc::new(Mutex::new(Ledger::default()));
     let options = Options { limit: Duration::from_secs(5), attempt: Duration::from_secs(1) };

@@ -1,4 +1,4 @@
-//! `aspen doctor` without a folder: the checks of `aspen status`, that of a backup, and advice.
+//! `aspen doctor` without a directory: the checks of `aspen status`, that of a backup, and advice.
 //!
 //! ```text
 //! n2 is up to 52000 entries behind on s0 to s3: its disk or its network is slow

@@ -22,7 +22,7 @@ use crate::print::{say, size, tell, time};
 pub struct Doctor {
     /// The folder of a node that does not run [default: the cluster that runs, with all its nodes]
     pub data: Option<PathBuf>,
-    /// Without a node's folder: a backup, which must be of this cluster, restore, and be less than a day old.
+    /// Also check this backup: it must be of this cluster, restore, and be less than a day old.
     #[arg(long, value_name = "FOLDER", conflicts_with = "data")]
     pub backup: Option<PathBuf>,
     /// The file with the secret key of an encrypted backup.

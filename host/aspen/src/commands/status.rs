@@ -13,7 +13,7 @@
 //!
 //! The horizon of the change logs follows, and the room on the disks (`disk_use.rs`).
 //!
-//! Promises exit code 1 if something is wrong. A shard that has no leader for the moment of an election is
+//! Guarantees exit code 1 if a check of `health/checks.rs` fails. A shard that has no leader for the moment of an election is
 //! looked at again. A shard's line comes from its leader, or if none leads from the replica that applied
 //! most. Of more than `SHARDS_SHOWN` shards only those without a leader are shown, unless `--shards` asks
 //! for all.

@@ -8,11 +8,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use aspen::backup::{self, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable};
-use aspen_client::{At, Client, Item, KeyRange, Lease, LeaseId, ScanOptions, Timestamp, after};
+use aspen_client::{
+    At, Client, FirstRun, Item, KeyRange, Lease, LeaseId, ScanOptions, ScheduledCall, Timestamp,
+    after,
+};
 use aspen_core::state::QuotaLimit;
+use bytes::Bytes;
 use madsim::time::{sleep, timeout};
 
 use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::workload::Workload;
 
 /// Longer than any run, with any clock.
 const DAY: Duration = Duration::from_secs(86_400);
@@ -25,7 +30,11 @@ const MOMENTS: usize = 6;
 pub fn start(site: &Site<'_>) -> WorkUnderWay {
     let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
     let mut clients: Vec<_> = (0..3).map(|_| site.client(write)).collect();
-    clients.push(site.client(change_quota));
+    // Other workloads count the names, schedules and quotas of the cluster.
+    if site.plan.workloads == [Workload::Restores] {
+        let bank = site.components["bank"].clone();
+        clients.push(site.client(move |worker| change_catalog(worker, bank)));
+    }
     let followed = files.clone();
     clients.push(site.client(|worker| {
         let work = madsim::task::spawn_local(async move {
@@ -64,27 +73,40 @@ async fn write(worker: Worker) {
     }
 }
 
-/// Counts up the key [`STEP`], and after each step sets the limit of a quota to the same number.
-async fn change_quota(worker: Worker) {
-    let prefix = "{step}unused/*".parse().expect("it is a pattern");
-    for step in 1u64.. {
-        if !worker.goes_on().await {
-            return;
-        }
-        insist(|| worker.client.put(STEP, step.to_string())).await;
+/// Changes the catalog in rounds of five steps, and writes the number of each step to [`STEP`] first.
+async fn change_catalog(worker: Worker, bank: Bytes) {
+    let (client, prefix) = (&worker.client, "{step}unused/*".parse().expect("it is a pattern"));
+    let component = insist(|| client.upload("kept", bank.clone())).await;
+    let call = ScheduledCall::new("kept", "touch", STEP, &[]).expect("the call is small");
+    let later = FirstRun::After(DAY.as_millis() as u64);
+    let mut step = 0;
+    while step % 5 != 0 || worker.goes_on().await {
+        step += 1;
+        insist(|| client.put(STEP, step.to_string())).await;
         let limit = QuotaLimit { keys: Some(step), bytes: None };
-        insist(|| worker.client.set_quota(&prefix, Some(limit))).await;
+        match step % 5 {
+            1 => insist(|| client.set_quota(&prefix, Some(limit))).await,
+            2 => insist(|| client.point("brief", component)).await,
+            3 => drop(insist(|| client.schedule("brief", call.clone(), later, None)).await),
+            4 => drop(insist(|| client.unschedule("brief", STEP)).await),
+            _ => drop(insist(|| client.remove_name("brief")).await),
+        }
     }
 }
 
-/// The quota of a restored cluster must be that of its step, or of the step before.
-async fn compare_quota(client: &Client) {
-    let step = insist(|| client.get(STEP)).await;
-    let step = step.map_or(0, |it| String::from_utf8_lossy(it.value.as_bytes()).parse().unwrap());
-    let quotas = insist(|| client.quotas()).await;
-    let quota = quotas.iter().find(|it| it.prefix.to_string().starts_with("{step}"));
-    let limit = quota.and_then(|quota| quota.limit.keys).unwrap_or(0);
-    assert!(limit == step || limit + 1 == step, "restore: step {step} has the quota of {limit}");
+/// The catalog of a restored cluster must be that after its step, or after the step before.
+async fn compare_catalog(client: &Client) {
+    let Some(step) = insist(|| client.get(STEP)).await else { return };
+    let step: u64 = String::from_utf8_lossy(step.value.as_bytes()).parse().unwrap();
+    let quota = insist(|| client.quotas()).await.pop().and_then(|quota| quota.limit.keys);
+    let has_name =
+        insist(|| client.components()).await.iter().any(|it| it.name.as_str() == "brief");
+    let found = (quota, has_name, !insist(|| client.schedules()).await.is_empty());
+    let after = |step: u64| {
+        let quota = step.checked_sub(1).map(|before| step - before % 5);
+        (quota, (2..=4).contains(&(step % 5)), step % 5 == 3)
+    };
+    assert!(found == after(step) || found == after(step - 1), "restore: step {step} has {found:?}");
 }
 
 /// Follows the cluster, and is killed after a time. Returns true if the folder has a moment then.
@@ -162,7 +184,7 @@ async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -
     let (found, expected) =
         (saved(&store.client(), None).await, saved(client, Some(At::Time(time))).await);
     assert_eq!(found, expected, "restore: other keys on {shards} shards");
-    compare_quota(&store.client()).await;
+    compare_catalog(&store.client()).await;
     store.close().await;
     hash
 }

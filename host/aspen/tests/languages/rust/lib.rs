@@ -102,6 +102,13 @@ impl Guest for Probes {
         black_box(Vec::<u8>::with_capacity(bytes as usize)).capacity() as u32
     }
 
+    /// Takes 1 KiB of the stack for each level.
+    fn recurse(depth: u32) -> u32 {
+        let frame = black_box([1u8; 1024]);
+        println!("level {depth}");
+        depth.checked_sub(1).map_or(0, Self::recurse) + u32::from(black_box(&frame)[0])
+    }
+
     fn matches(pattern: String, text: String) -> bool {
         regex::Regex::new(&pattern).unwrap().is_match(&text)
     }

@@ -127,6 +127,14 @@ fn freed_memory_is_reused_and_memory_is_limited() {
 }
 
 #[test]
+fn stack_has_64_kib_and_println_prints_nothing() {
+    let mut shard = Harness::new();
+    assert_eq!(shard.invoke(Probes::recurse, (20,)), 21);
+    assert!(shard.log_lines().is_empty());
+    assert_faults(shard.try_invoke(Probes::recurse, (64,)), "an address below zero");
+}
+
+#[test]
 fn unicode_regex_runs_out_of_fuel_and_ascii_regex_does_not() {
     let mut shard = Harness::new();
     let args = |flags| (format!(r"{flags}^\w+\.\w+@\w+\.\w+\.\w+$"), "a.b@c.co.uk".to_string());
