@@ -5,9 +5,28 @@
 //! (`member.rs`).
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::Range;
+use std::time::Duration;
 
 use aspen_net::{Address, HostName};
 use aspen_node::Identity;
+
+/// The ports from which a node without a given port takes one. It keeps the port across restarts,
+/// so the range is below the ephemeral ports (from 32768 on Linux, from 49152 in RFC 6335), which
+/// the kernel may give to any socket while the node is down.
+const NODE_PORTS: Range<u16> = 20_000..30_000;
+
+/// The first candidate moves on by one port in this time, and so repeats after 500 s.
+const PORT_STEP: Duration = Duration::from_millis(50);
+
+/// Returns the ports to try for a new node at `now`, the time since 1970.
+///
+/// The start rotates with the time, so that a new node does not take the port of a recently
+/// created node that is restarting.
+pub fn candidate_ports(now: Duration) -> impl Iterator<Item = u16> {
+    let first = now.as_millis() / PORT_STEP.as_millis() % NODE_PORTS.len() as u128;
+    NODE_PORTS.cycle().skip(first as usize).take(NODE_PORTS.len())
+}
 
 /// The addresses that the user chose for a node.
 #[derive(Clone, Copy, Debug, Default)]

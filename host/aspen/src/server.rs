@@ -4,9 +4,11 @@
 //! running, and that an interrupted server can start again from its folder. Leaves out what a server does
 //! about its cluster while it runs (`member.rs`).
 
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::UNIX_EPOCH;
 
 use aspen_core::ids::NodeId;
 use aspen_functions::CompileCheck;
@@ -19,7 +21,10 @@ use aspen_node::{
 };
 use snafu::{ResultExt, Snafu};
 
-use crate::reach::Reach;
+use crate::reach::{Reach, candidate_ports};
+
+/// Free ports that a new node tries before it leaves the choice, or the error, to the kernel.
+const BIND_ATTEMPTS_MAX: usize = 8;
 
 /// The check that compiles uploads in another process, for all servers of this process.
 static COMPILE_CHECK: OnceLock<CompileCheck> = OnceLock::new();
@@ -95,8 +100,7 @@ impl BoundServer {
         let chosen = reach.choose(known.as_ref());
         let chosen = chosen.or_else(|reason| MismatchSnafu { reason }.fail())?;
         let secret = folder.secret()?;
-        let bind = chosen.bind;
-        let transport = IrohTransport::bind(IrohConfig { secret, bind }).await?;
+        let transport = bind_socket(secret, chosen.bind).await?;
         let PeerAddr { id, addr: bound } = transport.local();
         let address = PeerAddr { id, addr: chosen.address(bound) };
         let listen = bound.socket().filter(|_| chosen.advertise.is_some());
@@ -219,6 +223,24 @@ impl Server {
             self.transport.close().await;
         })
     }
+}
+
+/// Binds the socket of a node. Port 0 stands for the first free one of [`candidate_ports`].
+async fn bind_socket(secret: Secret, bind: SocketAddr) -> Result<Arc<IrohTransport>, NetError> {
+    let is_taken = |bind| UdpSocket::bind(bind).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
+    if bind.port() == 0 {
+        let ports = candidate_ports(UNIX_EPOCH.elapsed().unwrap_or_default());
+        let free = ports.map(|port| SocketAddr::new(bind.ip(), port)).filter(|it| !is_taken(*it));
+        for bind in free.take(BIND_ATTEMPTS_MAX) {
+            // Another process may have been faster.
+            if let Ok(bound) =
+                IrohTransport::bind(IrohConfig { secret: secret.clone(), bind }).await
+            {
+                return Ok(bound);
+            }
+        }
+    }
+    IrohTransport::bind(IrohConfig { secret, bind }).await
 }
 
 /// Checks that no other process runs as the same node: two would break the promises of each. They cannot

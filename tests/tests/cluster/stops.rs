@@ -150,3 +150,13 @@ async fn cluster_follower_knows_its_age_though_nobody_has_read() {
     client.close().await;
     cluster.stop().await;
 }
+
+/// The kernel once gave the ephemeral port of a stopped node to a client, and the restart failed.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_nodes_do_not_listen_on_ephemeral_ports() {
+    let cluster = Cluster::start(3).await;
+    for server in cluster.servers.iter().flatten() {
+        assert!(server.address().addr.port() < 32_768, "{}", server.address());
+    }
+    cluster.stop().await;
+}
