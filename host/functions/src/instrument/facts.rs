@@ -113,6 +113,10 @@ fn function_names(section: NameSectionReader<'_>) -> BTreeMap<u32, String> {
         _ => None,
     });
     let printable = |name: &str| {
+        // A symbol that is cut cannot be demangled later. Legacy symbols have no back references,
+        // so this takes linear time.
+        let is_legacy = name.starts_with("_ZN");
+        let name = if is_legacy { &format!("{:#}", rustc_demangle::demangle(name)) } else { name };
         name[..name.floor_char_boundary(NAME_BYTES_MAX)].replace(char::is_control, "?")
     };
     names.flatten().map(|naming| (naming.index, printable(naming.name))).collect()
@@ -149,5 +153,17 @@ mod tests {
         assert_eq!(share("(module (func i32.const 1 i32.const 2 drop drop))"), 10);
         let long = format!("(module (func {}))", "nop ".repeat(320));
         assert_eq!(share(&long), 18);
+    }
+
+    #[test]
+    fn long_symbol_is_demangled_before_it_is_cut() {
+        let symbol =
+            "_ZN14regex_automata3nfa8thompson8compiler8Compiler10c_at_least17h28112c85855c2d3aE";
+        // Subsection 1, with one name for function 0.
+        let head = [1, symbol.len() as u8 + 3, 1, 0, symbol.len() as u8];
+        let section = [&head, symbol.as_bytes()].concat();
+        let reader = NameSectionReader::new(wasmparser::BinaryReader::new(&section, 0));
+        let expected = "regex_automata::nfa::thompson::compiler::Compiler::c_at_least";
+        assert_eq!(function_names(reader)[&0], expected);
     }
 }
