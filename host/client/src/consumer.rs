@@ -53,8 +53,11 @@ pub use progress::ConsumerProgress;
 /// The beginning of the keys of all consumers.
 const TAG: &str = "{consumer/";
 
-/// The time after which a cursor moves though no change came: the change log forgets the place where it stood.
-const QUIET: Duration = Duration::from_secs(60);
+/// An idle cursor moves after this many takeover times, before the change log drops its position.
+const QUIET_TAKEOVERS: u32 = 6;
+
+/// The longest time for which an idle cursor stays.
+const QUIET_MAX: Duration = Duration::from_secs(60);
 
 /// The options of a consumer.
 #[derive(Clone, Debug)]
@@ -153,7 +156,8 @@ impl Consumer {
             // Counted from the last move, so that neither a cancelled call nor the commits of other
             // consumers restart the wait.
             let is_idle = turn.told == PendingChanges::Done;
-            let quiet = if is_idle { QUIET.saturating_sub(turn.moved.elapsed()) } else { QUIET };
+            let quiet = self.options.takeover.saturating_mul(QUIET_TAKEOVERS).min(QUIET_MAX);
+            let quiet = if is_idle { quiet.saturating_sub(turn.moved.elapsed()) } else { quiet };
             match timeout(quiet, turn.watch.next()).await {
                 Ok(Ok(set)) => {
                     if let Some(set) = without_consumers(set) {

@@ -120,3 +120,21 @@ async fn cluster_consumer_that_stood_still_commits_nothing() {
     other.close().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_idle_consumer_moves_its_cursor_though_each_wait_is_cancelled() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    client.put("order/1", "new").await.unwrap();
+    // The cursor is due after 3 s, and no wait lasts that long.
+    let mut worker = orders(&client, Duration::from_millis(500));
+    worker.next().await.unwrap();
+    worker.commit(client.transaction()).await.unwrap();
+    let cursor = async || client.get("{consumer/orders}cursor").await.unwrap().unwrap().version;
+    let (before, begun) = (cursor().await, std::time::Instant::now());
+    while cursor().await == before {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the cursor stays");
+        assert!(tokio::time::timeout(Duration::from_secs(1), worker.next()).await.is_err());
+    }
+    cluster.stop().await;
+}
