@@ -25,6 +25,13 @@ impl SmallDisk {
         }
     }
 
+    /// Changes the capacity.
+    pub fn resize(&self, megabytes: u32) {
+        let options = format!("remount,size={megabytes}m");
+        let status = Command::new("mount").args(["-o", &options]).arg(&self.0).status();
+        assert!(status.is_ok_and(|status| status.success()), "the disk cannot be resized");
+    }
+
     /// Returns the folder where the disk is mounted.
     pub fn path(&self) -> &Path {
         &self.0

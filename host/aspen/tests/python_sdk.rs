@@ -35,7 +35,7 @@ fn process_python_sdk_passes_its_tests_in_the_component() {
     replace(&project.join("app.py"), "import wit_world", "import probes\nimport wit_world");
     replace(&project.join("app.py"), "class WitWorld(", "class WitWorld(probes.Probes, ");
     run(&project, "python3", &["wheels.py"]);
-    let requirements = "--no-index\n--find-links wheels\npinned==1.0\n";
+    let requirements = "--no-index\n--find-links wheels\npinned==1.0\ntzdata==1.0\n";
     fs::write(project.join("requirements.txt"), requirements).unwrap();
 
     let printed = run(&project, ASPEN, &["test", "--", "--verbose"]);

@@ -306,7 +306,12 @@ fn process_backup_on_a_full_disk_says_so_and_goes_on_with_room() {
     let data = disk.path().join("node");
     let (code, _, errors) = run(disk.path(), &["restore", path(&backup), "--data", path(&data)]);
     assert!(code == 1 && errors.contains("No space left"), "{errors}");
+    let (code, _, errors) = run(disk.path(), &["node", "--data", path(&data)]);
+    assert!(code == 1, "a partial restore must not serve: {errors}");
+    disk.resize(256);
+    ok(disk.path(), &["restore", path(&backup), "--data", path(&data)]);
     std::fs::remove_dir_all(&data).unwrap();
+    disk.resize(2);
     std::fs::write(node.file("keys.json"), node.run(&["export"]).1).unwrap();
     node.fails(
         &format!("import {} --shards 1 --data {}", node.file("keys.json"), path(&data)),

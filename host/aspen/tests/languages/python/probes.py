@@ -14,6 +14,7 @@ import sys
 import time
 import uuid
 import warnings
+import zoneinfo
 from collections.abc import Iterable
 from typing import Any
 
@@ -27,6 +28,7 @@ SEES_PIP = importlib.util.find_spec("pip") is not None
 BUILD_TIME = time.time()
 UNSEEDED, SEEDED = random.Random(), random.Random(7)
 CALLS: list[int] = []
+EAST = zoneinfo.ZoneInfo("East")
 
 
 @contextlib.contextmanager

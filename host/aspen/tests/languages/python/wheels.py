@@ -1,14 +1,28 @@
-"""Writes two versions of the package `pinned` to `wheels/`, so that no test needs a registry."""
+"""Writes small packages to `wheels/`, so that no test needs a registry."""
 
+import struct
 from pathlib import Path
 from zipfile import ZipFile
 
-Path("wheels").mkdir()
-for version in ("1.0", "2.0"):
-    with ZipFile(f"wheels/pinned-{version}-py3-none-any.whl", "w") as wheel:
-        info = f"pinned-{version}.dist-info"
-        metadata = f"Metadata-Version: 2.1\nName: pinned\nVersion: {version}\n"
-        wheel.writestr("pinned.py", f"VERSION = {version!r}\n")
+
+def write(name: str, version: str, files: dict[str, str | bytes]) -> None:
+    with ZipFile(f"wheels/{name}-{version}-py3-none-any.whl", "w") as wheel:
+        info = f"{name}-{version}.dist-info"
+        metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+        for path, content in files.items():
+            wheel.writestr(path, content)
         wheel.writestr(f"{info}/METADATA", metadata)
         wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
         wheel.writestr(f"{info}/RECORD", "")
+
+
+def zone(hours: int) -> bytes:
+    """A TZif file of version 1 with one fixed offset (RFC 8536, section 3)."""
+    return struct.pack(">4s16x6LlBB4s", b"TZif", 0, 0, 0, 0, 1, 4, hours * 3600, 0, 0, b"ZZZ")
+
+
+Path("wheels").mkdir()
+for version in ("1.0", "2.0"):
+    write("pinned", version, {"pinned.py": f"VERSION = {version!r}\n"})
+zones = {"tzdata/zoneinfo/East": zone(9), "tzdata/zoneinfo/West": zone(-5)}
+write("tzdata", "1.0", {"tzdata/__init__.py": "", "tzdata/zoneinfo/__init__.py": "", **zones})

@@ -78,4 +78,4 @@ const same = (value: unknown) => value;
 export { same as sameU32, same as sameS64, same as sameF64, same as sameText };
 export { same as sameAmount, same as sameRest };
 export { run as asU8, run as asBool, run as asF32, run as asList, run as asRow };
-export { run as asOutcome };
+export { run as asOutcome, run as asNothing };

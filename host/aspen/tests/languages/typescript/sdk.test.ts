@@ -171,6 +171,7 @@ test('a result that does not fit its type faults and writes nothing', async () =
     ['asRow', `({ tag: 'ok', val: debits[0](1) })`, /an instance of Promise; expected a record/],
     ['asOutcome', `({ tag: 'ok', value: 1 })`, /unknown field value, and lacks val/],
     ['asRow', `throw 'green'`, /result\.err is a string; expected one of light-red, blue/],
+    ['asNothing', `({ tag: 'err', val: 'no' })`, /the function has no WIT result/],
     ['asOutcome', 'null.x', /TypeError/],
     ['asOutcome', 'false', /result\.ok is false/],
     ['evaluate', `throw 'out of memory'`, /out of memory/],
