@@ -39,6 +39,7 @@ mod scan;
 mod shards;
 mod strangers;
 mod table_plots;
+mod tenants;
 mod timeline;
 mod transactions;
 
@@ -92,6 +93,8 @@ enum Part {
     Access,
     /// The latency of a client beside 10,000 connections without rights.
     Strangers,
+    /// The throughput of an honest tenant beside a hostile one that has a budget.
+    Tenants,
     /// Puts, gets and watches in turns with etcd, if it is installed.
     Peers,
     /// Calls on an embedded node in turns with Redis, if it is installed.
@@ -273,6 +276,9 @@ fn measure_clients(
     }
     if wanted(Part::Strangers) {
         strangers::measure()?;
+    }
+    if wanted(Part::Tenants) {
+        tenants::measure(bank, time)?;
     }
     if wanted(Part::Peers) {
         peers::measure(time)?;

@@ -84,7 +84,14 @@ impl FedShard {
         let entries = commands.into_iter().map(|command| {
             self.index += 1;
             let stamp = Timestamp::new(self.index);
-            let entry = Entry { stamp, seed: 1, caller: Caller::LOCAL, request: None, command };
+            let entry = Entry {
+                stamp,
+                seed: 1,
+                caller: Caller::LOCAL,
+                tenant: None,
+                request: None,
+                command,
+            };
             let leader_id = LeaderId { term: 1, node_id: 1 };
             let log_id = openraft::LogId { leader_id, index: self.index };
             let payload = EntryPayload::Normal(Proposal(encode(&entry)));

@@ -5,6 +5,7 @@
 //! Rooms, bottom to top; each uses only those above it in this list:
 //! - `fuzz`, `guests`, `serialized`, `share`, `small_disk`, `sweep`, `typed`: inputs and tools, each by itself
 //! - `history`: recording the reads and writes of clients, and checking them for strict serializability
+//! - `hostile`: arbitrary well-formed requests of a client with a valid key
 //! - `cluster`, `lone_node`, `load`: real clusters in this process, and clients at work on them
 //! - `script`: golden scripts on the rules of `aspen-core`
 //! - `sim`: whole clusters in the deterministic simulator
@@ -26,6 +27,8 @@ pub mod sweep;
 pub mod typed;
 
 pub mod history;
+
+pub mod hostile;
 
 #[cfg(not(madsim))]
 pub mod cluster;

@@ -53,7 +53,9 @@ mod sessions;
 mod transactions;
 
 use aspen::txn_text::parse_ms;
+use aspen_core::ids::Timestamp;
 use aspen_core::protocol::{Command, Outcome};
+use aspen_core::state::{ScheduledRun, State};
 
 use crate::script::across::Attempts;
 use crate::script::placement::Cluster;
@@ -265,7 +267,10 @@ fn time(world: &mut World, word: &str, rest: &str) -> Vec<String> {
     };
     let mut lines = vec![];
     for shard in world.shards() {
-        let outcome = world.entry(shard, None, command.clone());
+        let due = world.model(shard).resident().schedules.due(Timestamp::new(world.clock)).next();
+        let due = due.filter(|_| command == Command::Tick);
+        let run = due.map(|(name, it)| ScheduledRun::new(name, it, Some(it.call.scope.clone())));
+        let outcome = world.entry(shard, None, run.map_or(command.clone(), Command::RunSchedule));
         if outcome != Outcome::Ticked {
             lines.extend(print(&outcome).iter().map(|line| world.on(shard, line)));
         }

@@ -30,6 +30,7 @@ mod diverge;
 mod fault_kind;
 mod faults;
 mod folders;
+mod hostile;
 mod operator;
 mod quorum_loss;
 mod invariants;

@@ -37,6 +37,7 @@ impl Shard {
             stamp: Timestamp::new(1_000),
             seed: 42,
             caller: Caller::LOCAL,
+            tenant: None,
             request: None,
             command,
         };

@@ -40,6 +40,9 @@ const MOMENTS: &str = "--workload moments --shards 3";
 /// The arguments under which calls use their context as keys.
 const STAMPS: &str = "--workload stamps --shards 3";
 
+/// The arguments under which a tenant attacks the others.
+const HOSTILE: &str = "--scenario hostile";
+
 /// The simulator, with the components that its runs upload, built once per test.
 struct Simulator {
     components: tempfile::TempDir,
@@ -314,11 +317,18 @@ fn conditions(defect: Defect) -> &'static str {
             "--workload restores"
         }
         Defect::LateCatalog | Defect::TrustChecksums => "--workload restores",
+        Defect::ClientMovesClock | Defect::OwnerlessLease | Defect::OrphanSchedule => HOSTILE,
+        Defect::UnsharedViews | Defect::RawErrors => HOSTILE,
         Defect::AbortOnRecovery => "--scenario recovery",
         Defect::GrowBesideSilent => "--scenario replace",
         Defect::IgnoreRollback => "--scenario rollback",
         _ => "",
     }
+}
+
+#[test]
+fn simulation_hostile_principal_harms_nobody() {
+    Simulator::build().must_pass(&[HOSTILE], ACROSS_SEEDS);
 }
 
 #[test]

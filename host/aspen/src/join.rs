@@ -9,7 +9,7 @@ use std::time::Duration;
 use aspen_client::{Client, Options, RequestError};
 use aspen_core::ids::NodeId;
 use aspen_core::protocol::ClusterInfo;
-use aspen_net::{PeerAddr, Ticket};
+use aspen_net::{PeerAddr, Secret, Ticket};
 use aspen_node::{Folder, Identity, ShardedRaftNode, Timing, secret_file};
 use snafu::{ResultExt, ensure};
 
@@ -144,23 +144,25 @@ async fn become_member(
     client: &Client,
     ticket: &Ticket,
 ) -> Result<(), ServerError> {
-    let added = client.add_node(&bound.address()).await;
+    // The secret that admits the node is not kept: it would outlast the node's removal.
+    let (secret, operator) = (bound.folder().secret()?, Secret::generate());
+    let added = client.join_node(&bound.address(), &secret, operator.public()).await;
     if !matches!(added, Err(RequestError::Refused { .. })) {
         // The cluster may know the key from now on: another attempt must have the same.
         bound.folder().keep();
     }
-    let node = added.context(JoinSnafu)?;
+    let (node, clients) = added.context(JoinSnafu)?;
     let is_in = |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
     let info = client.settle(is_in).await.context(JoinSnafu)?;
     let mut identity = bound.identity(info.cluster, node, info.shards);
     let nodes = info.placement.nodes.values();
     let members = nodes.filter_map(|node| node.address.parse().ok());
     identity.peers = members.collect::<Vec<PeerAddr>>();
-    identity.clients.extend(ticket.secret().map(|secret| secret.public()));
+    (identity.clients, identity.operator) = (clients, Some(operator.public()));
     let others = identity.peers.iter().copied().filter(|peer| peer.id != bound.address().id);
     let nodes = [bound.address()].into_iter().chain(others);
     let nodes = nodes.take(aspen_net::limits::TICKET_NODES_MAX).collect();
-    let own = Ticket::new(ticket.cluster(), nodes, ticket.secret().cloned())?;
+    let own = Ticket::new(ticket.cluster(), nodes, Some(operator))?;
     write_ticket(&bound.folder().path().join("ticket"), &own)?;
     bound.folder().create(&identity)?;
     Ok(())

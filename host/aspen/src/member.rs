@@ -19,7 +19,7 @@ use aspen_client::{Client, Options};
 use aspen_core::ids::NodeId;
 use aspen_net::limits::TICKET_NODES_MAX;
 use aspen_net::{PeerAddr, Ticket};
-use aspen_node::Identity;
+use aspen_node::{Identity, removal_notice};
 use tokio_real::time::timeout;
 
 use crate::server::{MismatchSnafu, Server, ServerError, must_be_alone, write_ticket};
@@ -86,7 +86,10 @@ pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
     let asked = Ticket::new(identity.cluster, others, ticket.secret().cloned());
     let Ok(asked) = asked else { return false };
     let options = Options { limit: ASK_WAIT, attempt: ASK_WAIT };
-    let Ok(client) = Client::connect_with(&asked, options).await else { return false };
+    let client = match Client::connect_with(&asked, options).await {
+        Ok(client) => client,
+        Err(refused) => return refused.to_string().contains(&removal_notice(identity.node)),
+    };
     let info = client.cluster().await;
     client.close().await;
     info.is_ok_and(|info| info.placement.has_removed(identity.node))

@@ -48,7 +48,10 @@ pub enum ServerError {
     Net { source: NetError },
     /// The node does not start.
     #[snafu(display("{source}"), context(false))]
-    Node { source: NodeError },
+    Node {
+        #[snafu(source(from(NodeError, Box::new)))]
+        source: Box<NodeError>,
+    },
     /// The engine of functions does not start.
     #[snafu(display("the function engine does not start"))]
     Engine { source: aspen_functions::EngineError },

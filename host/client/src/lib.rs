@@ -77,13 +77,13 @@ pub use aspen_core::function::{
     CallEndKind, CallNote, FunctionStatistics, GuestFault, Histogram, Manifest,
 };
 pub use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, ProfileId,
+    Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
     Revision, ShardId, Timestamp, Version,
 };
 pub use aspen_core::key::{Key, KeyRange, Pattern, Value};
 pub use aspen_core::protocol::{
-    At, ComponentInfo, Consistency, DiskUse, DryRun, Item, LeaseInfo, NodeStatus, ScanToken,
-    TokenError, WatchToken,
+    At, ComponentInfo, Consistency, DiskUse, DryRun, Holdings, Item, LeaseInfo, NodeStatus,
+    ScanToken, TokenError, WatchToken,
 };
 pub use aspen_core::refusal::Refusal;
 pub use aspen_core::state::{

@@ -13,11 +13,15 @@ mod grant;
 mod list;
 mod permission;
 mod policy;
+mod share;
 mod signature;
 
 pub use audit::{AUDIT_PREFIX, AuditEvent, AuditKind, is_audit_range};
 pub use grant::Grant;
-pub use list::{ACCESS_KEY, AccessChange, AccessError, AccessEvent, AccessList, Principal};
-pub use permission::{Permission, PermissionError};
+pub use list::{
+    ACCESS_KEY, AccessChange, AccessError, AccessEvent, AccessList, PreviousKey, Principal,
+};
+pub use permission::{Permission, PermissionError, RunMode};
 pub use policy::Policy;
+pub use share::{Ledger, Tenant, is_within_share, share_of};
 pub use signature::Signature;

@@ -30,13 +30,14 @@ mod restore;
 mod expiry;
 mod query;
 
+use crate::apply::components::Deploy;
 use crate::apply::effect::Effect;
 use crate::apply::expiry::expire_leases;
 use crate::apply::writer::Writer;
 use crate::codec::encode;
 use crate::defect::{Defect, is_planted};
 use crate::function::Functions;
-use crate::ids::{ProfileId, ShardId};
+use crate::ids::{Owner, ProfileId, ShardId};
 use crate::placement::ShardRouter;
 use crate::protocol::{Command, Entry, Outcome};
 use crate::refusal::Refusal;
@@ -46,7 +47,7 @@ use crate::view::{HostError, View};
 
 pub use context::Context;
 pub use effect::AppliedEntry;
-pub use evaluate::resolve;
+pub use evaluate::{Resolved, resolve};
 pub use query::{ReadTrace, query};
 pub use scope::call_in_scope;
 
@@ -84,11 +85,12 @@ pub fn apply<S: State>(
     };
     let (time, profile) = (header.clock, header.profile);
     let (seed, caller) = (entry.seed, entry.caller);
-    let context = Context { shard, router, time, seed, caller, profile };
+    let owner = entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner);
+    let context = Context { shard, router, time, seed, caller, owner, profile };
     let is_new = known == RequestStatus::New;
     let effect = match known {
         RequestStatus::Repeat(_) if is_planted(Defect::ForgetSessions) => {
-            run(state, functions, &context, &entry.command)?
+            run(state, functions, &context, entry)?
         }
         RequestStatus::Repeat(outcome) => {
             if let Command::Decide(decide) = &entry.command {
@@ -99,7 +101,7 @@ pub fn apply<S: State>(
         }
         RequestStatus::Forgotten => Refusal::SequenceForgotten.into(),
         RequestStatus::NoSession => Refusal::SessionUnknown.into(),
-        RequestStatus::New => run(state, functions, &context, &entry.command)?,
+        RequestStatus::New => run(state, functions, &context, entry)?,
     };
     let is_final = match entry.command {
         Command::Prepare(_) => false,
@@ -124,19 +126,17 @@ fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
     context: &Context,
-    command: &Command,
+    entry: &Entry,
 ) -> Result<Effect, HostError> {
-    match command {
+    let deploy = &Deploy { context, tenant: entry.tenant.as_ref() };
+    match &entry.command {
         Command::OpenSession => Ok(open_session(state, context).into()),
         Command::Transact(transact) => transact::run(state, context, transact),
         Command::Call(call) => call::run(state, functions, context, call, None),
-        Command::Upload(upload) => {
-            Ok(components::upload(state, functions, context, upload)?.into())
-        }
-        Command::Tick => {
-            quotas::count(state)?;
-            schedules::tick(state, functions, context)
-        }
+        Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
+        Command::Tick => quotas::count(state).map(|_| Outcome::Ticked.into()),
+        Command::RunSchedule(run) => schedules::run(state, functions, context, run),
+        Command::Release { owner, leases } => Ok(release(state, context, *owner, *leases)?.into()),
         Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
         // What they do is done already, or done by their replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
@@ -147,11 +147,11 @@ fn run<S: State>(
         Command::Conclude(outcome) => Ok(Outcome::clone(outcome).into()),
         Command::Forget(txns) => Ok(decide::forget(state, txns)),
         Command::Point { name, component } => {
-            Ok(components::point(state, context, name, *component)?.into())
+            Ok(components::point(state, deploy, name, *component)?.into())
         }
         Command::RemoveName { name } => Ok(components::remove(state, name)?.into()),
         Command::Canary { name, canary } => {
-            Ok(components::canary(state, context, name, canary.as_ref())?.into())
+            Ok(components::canary(state, deploy, name, canary.as_ref())?.into())
         }
         Command::Schedule(new) => Ok(schedules::schedule(state, context, new)?.into()),
         Command::Unschedule { name } => Ok(schedules::unschedule(state, name).into()),
@@ -161,7 +161,7 @@ fn run<S: State>(
         Command::Retain(retention) => Ok(retain(state, context, *retention).into()),
         Command::Restore(part) => restore::restore(state, context, part),
         Command::FinishUpload { name, component } => {
-            Ok(uploads::finish(state, functions, context, name, *component)?.into())
+            Ok(uploads::finish(state, functions, deploy, name, *component)?.into())
         }
     }
 }
@@ -208,11 +208,30 @@ fn retain<S: State>(state: &mut S, context: &Context, retention: Retention) -> O
     Outcome::Retained
 }
 
+fn release<S: State>(
+    state: &mut S,
+    context: &Context,
+    owner: Owner,
+    leases: bool,
+) -> Result<Outcome, HostError> {
+    // That owner also holds everything from before the access list.
+    if owner.is_admin() {
+        return Ok(Outcome::Released);
+    }
+    state.resident_mut().sessions.release(owner);
+    if leases {
+        state.resident_mut().leases.release(owner, context.time);
+    }
+    schedules::release(state, owner);
+    uploads::release(state, owner)?;
+    Ok(Outcome::Released)
+}
+
 fn open_session<S: State>(state: &mut S, context: &Context) -> Outcome {
     let mut header = state.header();
     header.last_session = header.last_session.next();
     state.set_header(header);
     let sessions = &mut state.resident_mut().sessions;
-    sessions.open(header.last_session, context.caller, context.time);
+    sessions.open(header.last_session, context.caller, context.owner, context.time);
     Outcome::SessionOpened { session: header.last_session }
 }

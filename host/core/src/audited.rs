@@ -13,9 +13,10 @@ use crate::state::{NewSchedule, QuotaLimit, Retention};
 /// Returns the change of the cluster that a request asks for, if it asks for one.
 pub fn change_of(request: &Request) -> Option<(AuditKind, String)> {
     let kind = match request {
-        Request::Write { command: Command::Retain(_) | Command::SetQuota { .. }, .. } => {
-            AuditKind::Change
-        }
+        Request::Write {
+            command: Command::Retain(_) | Command::SetQuota { .. } | Command::Release { .. },
+            ..
+        } => AuditKind::Change,
         Request::Write { .. } | Request::AddSignature { .. } => AuditKind::Deploy,
         _ => AuditKind::Change,
     };
@@ -70,6 +71,8 @@ fn of_command(command: &Command) -> Option<String> {
             )
         }
         Command::Unschedule { name } => format!("schedule {name} removed"),
+        Command::Release { owner, leases: false } => format!("owner {owner} released"),
+        Command::Release { owner, leases: true } => format!("owner {owner} released, with leases"),
         Command::Unpause => "schedules unpaused".into(),
         Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),
         Command::SetQuota { prefix, limit: Some(QuotaLimit { keys, bytes }) } => {
@@ -83,6 +86,6 @@ fn of_command(command: &Command) -> Option<String> {
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
-        Command::Resume { .. } | Command::Restore(_) => return None,
+        Command::Resume { .. } | Command::Restore(_) | Command::RunSchedule(_) => return None,
     })
 }

@@ -1,18 +1,18 @@
-//! The permissions that a request needs, and the part of an answer that its client may see.
+//! The permissions that a request needs.
 //!
-//! Promises that each key, range, name and function of a request is asked for, in both branches of a transaction, and that
-//! a kind of request without a line here does not compile. Leaves out the keys of a lease, which only the state knows:
-//! [`leases_of`] names the leases. Leaves out nodes, which may do everything (`aspen-node`).
+//! Guarantees that each key, range, name and function of a request is checked, in both branches of
+//! a transaction, and that a kind of request without a line here does not compile. Out of scope:
+//! the owners of leases (`apply/transact.rs`), the response (`redact.rs`), and nodes, which may do
+//! everything (`aspen-node`).
 
-use crate::access::{Grant, Permission};
-use crate::change::Cause;
-use crate::function::{Call, CallNote};
-use crate::ids::{Caller, ComponentRef, LeaseId, ShardId};
+use crate::access::{Grant, Permission, RunMode};
+use crate::function::Call;
+use crate::ids::{ComponentRef, Name, ShardId};
 use crate::key::{KeyRange, Pattern};
-use crate::placement::{PlacementChange, key_of};
-use crate::protocol::{ChangesRequest, Command, QueryReply, Request, Response, ScanRequest};
+use crate::placement::key_of;
+use crate::protocol::{ChangesRequest, Command, Request, ScanRequest};
 use crate::state::NewSchedule;
-use crate::transaction::{Expiry, Operation, Read, Transact};
+use crate::transaction::{Operation, Read, Transact};
 
 /// Fails with the first permission that a request needs and the grant lacks.
 pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
@@ -20,7 +20,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         return Ok(());
     }
     match request {
-        // Every client needs the addresses and its own session. Of the others `shown` leaves what is the client's.
+        // Every client needs the addresses and its own session. `redact` filters the other responses.
         Request::Cluster | Request::Access | Request::Note { .. } | Request::Lease { .. } => Ok(()),
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
@@ -46,18 +46,19 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         | Request::CatalogLog { .. }
         | Request::Policy => grant.must(Permission::Backup),
         Request::Schedules { .. } => either(grant.deploy_any(), grant.must(Permission::Backup)),
-        Request::Place(PlacementChange::AddNode { address }) | Request::Join { address, .. } => {
-            let key = key_of(address).map(|key| Pattern::of_name(&key.to_ascii_lowercase()));
-            grant.must(Permission::Join(key.unwrap_or_else(Pattern::all)))
-        }
+        Request::Join { address, proof: Some(_), .. } => join(grant, address),
+        Request::Join { .. } | Request::Holdings { .. } => grant.must(Permission::Admin),
         Request::Place(_) | Request::SwitchProfile { .. } | Request::ChangeAccess(_) => {
             grant.must(Permission::Admin)
         }
         Request::Verify { .. } | Request::Verified { .. } => grant.must(Permission::Admin),
         Request::Write { command, .. } => write(grant, command),
         Request::Across { transact: it, .. } => transact(grant, it),
-        Request::CallAcross { call: it, .. } => call(grant, it),
-        Request::Query(query) | Request::QueryPast { query, .. } => call(grant, &query.call),
+        Request::CallAcross { call, .. } => run(grant, RunMode::Call, call),
+        Request::Query(query) if !query.dry_run => run(grant, RunMode::Query, &query.call),
+        Request::Query(query) | Request::QueryPast { query, .. } => {
+            run(grant, RunMode::DryRun, &query.call)
+        }
         Request::Get { keys, reads: depends, .. } => {
             keys.iter().try_for_each(|key| grant.read(key))?;
             reads(grant, depends)
@@ -82,6 +83,11 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
     }
 }
 
+fn join(grant: &Grant, address: &str) -> Result<(), Permission> {
+    let key = key_of(address).map(|key| Pattern::of_name(&key.to_ascii_lowercase()));
+    grant.must(Permission::Join(key.unwrap_or_else(Pattern::all)))
+}
+
 /// Fails with the first permission if the grant has neither.
 fn either(first: Result<(), Permission>, second: Result<(), Permission>) -> Result<(), Permission> {
     if second.is_ok() { Ok(()) } else { first }
@@ -91,19 +97,17 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
     match command {
         Command::OpenSession => Ok(()),
         Command::Transact(it) => transact(grant, it),
-        Command::Call(it) => call(grant, it),
+        Command::Call(call) => run(grant, RunMode::Call, call),
         Command::Upload(upload) => grant.deploy(&upload.name),
         Command::UploadPart(_) => grant.deploy_any(),
         Command::FinishUpload { name, .. } | Command::RemoveName { name } => grant.deploy(name),
         Command::Point { name, .. } | Command::Canary { name, .. } => grant.deploy(name),
-        Command::Schedule(NewSchedule { name, call: it, .. }) => {
-            grant.deploy(name)?;
-            call(grant, it)
-        }
+        Command::Schedule(NewSchedule { name, call, .. }) => authorize_schedule(grant, name, call),
         Command::Unschedule { name } => grant.deploy(name),
-        Command::Retain(_) | Command::SetQuota { .. } | Command::Unpause => {
-            grant.must(Permission::Admin)
-        }
+        Command::Retain(_)
+        | Command::SetQuota { .. }
+        | Command::Unpause
+        | Command::Release { .. } => grant.must(Permission::Admin),
         // No client may ask for these: see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.must(Permission::Admin)
@@ -112,12 +116,20 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
             grant.must(Permission::Admin)
         }
-        Command::Resume { .. } | Command::Restore(_) => grant.must(Permission::Admin),
+        Command::Resume { .. } | Command::Restore(_) | Command::RunSchedule(_) => {
+            grant.must(Permission::Admin)
+        }
     }
 }
 
-fn call(grant: &Grant, call: &Call) -> Result<(), Permission> {
-    grant.call(&call.component, &call.function)?;
+/// Fails unless the grant allows a schedule: checked when it is created and before each run.
+pub fn authorize_schedule(grant: &Grant, name: &Name, call: &Call) -> Result<(), Permission> {
+    grant.deploy(name)?;
+    run(grant, RunMode::Call, call)
+}
+
+fn run(grant: &Grant, mode: RunMode, call: &Call) -> Result<(), Permission> {
+    grant.run(mode, &call.component, &call.function)?;
     reads(grant, &call.reads)
 }
 
@@ -135,91 +147,7 @@ fn transact(grant: &Grant, transact: &Transact) -> Result<(), Permission> {
         Operation::Get(key) => grant.read(key),
         Operation::Write(write) => grant.write(write.key()),
         Operation::Grant { .. } | Operation::GrantNamed { .. } => grant.write_any(),
-        // With the keys of the lease: see `leases_of`.
+        // Apply checks the owner of the lease.
         Operation::KeepAlive(_) | Operation::Revoke(_) => grant.write_any(),
     })
-}
-
-/// A use of a lease that exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaseUse {
-    pub lease: LeaseId,
-    /// True if the lease ends: then keys are removed that may be attached in this moment.
-    pub ends: bool,
-}
-
-/// Returns the leases that a request keeps alive, ends, or attaches keys to. Its client must be able to write every key
-/// that they have; to end a lease without keys takes the permission to write every key.
-pub fn leases_of(request: &Request) -> Vec<LeaseUse> {
-    let (Request::Write { command: Command::Transact(transact), .. }
-    | Request::Across { transact, .. }) = request
-    else {
-        return vec![];
-    };
-    let used = |operation: &Operation| match operation {
-        Operation::KeepAlive(lease) => Some(LeaseUse { lease: *lease, ends: false }),
-        Operation::Revoke(lease) => Some(LeaseUse { lease: *lease, ends: true }),
-        Operation::Write(write) => match write.expiry() {
-            Expiry::Lease(lease) => Some(LeaseUse { lease, ends: false }),
-            _ => None,
-        },
-        _ => None,
-    };
-    transact.operations().filter_map(used).collect()
-}
-
-/// Returns the part of an answer that the client with the key `caller` may see.
-pub fn shown(grant: &Grant, caller: Caller, mut response: Response) -> Response {
-    if grant.is_admin() {
-        return response;
-    }
-    match &mut response {
-        Response::Components(all) => {
-            all.retain(|info| grant.describe(&ComponentRef::Name(info.name.clone())).is_ok());
-        }
-        Response::Schedules(all) if grant.must(Permission::Backup).is_err() => {
-            all.retain(|(name, _)| grant.deploy(name).is_ok());
-        }
-        Response::Quotas(all) if !grant.allows(&Permission::Observe) => {
-            all.retain(|quota| {
-                [Permission::Read, Permission::Write]
-                    .iter()
-                    .any(|may| grant.allows(&may(quota.prefix.clone())))
-            });
-        }
-        Response::Metrics(it) => it.activity.hot_keys.retain(|(key, _)| grant.read(key).is_ok()),
-        Response::Notes(notes) => notes.retain(|note| is_shown(grant, caller, note)),
-        Response::Lease(Some(lease)) => lease.keys.retain(|key| grant.read(key).is_ok()),
-        Response::Query(reply) => hide_keys(grant, reply),
-        Response::Changes(page) if grant.read_range(&KeyRange::all()).is_err() => {
-            page.sets.iter_mut().for_each(|set| hide_arguments(&mut set.cause));
-        }
-        _ => {}
-    }
-    response
-}
-
-/// Returns true if a note is of the client's own call, or of a component that the client looks after.
-fn is_shown(grant: &Grant, caller: Caller, note: &CallNote) -> bool {
-    let looked_after = match note.named.name() {
-        Some(name) => grant.deploy(name),
-        None => grant.must(Permission::Deploy(Pattern::all())),
-    };
-    note.caller == caller || looked_after.is_ok()
-}
-
-/// Leaves out the keys that a function touched and its caller may not read.
-fn hide_keys(grant: &Grant, reply: &mut QueryReply) {
-    if let Some(run) = &mut reply.dry_run {
-        run.reads.retain(|(key, _)| grant.read(key).is_ok());
-        run.writes.retain(|write| grant.read(write.key()).is_ok());
-    }
-}
-
-/// Leaves out the arguments of a call, which may be about keys that the reader of its changes may not read.
-fn hide_arguments(cause: &mut Cause) {
-    if let Cause::CallWithArguments { caller, component, function, .. } = cause {
-        let (caller, component, function) = (*caller, *component, function.clone());
-        *cause = Cause::Call { caller, component, function };
-    }
 }

@@ -105,10 +105,20 @@ pub enum Defect {
     LateCatalog,
     /// A backup counts as good if the files that it has match their checksums.
     TrustChecksums,
+    /// The time that a client sends is bounded by the shard's clock, which it has advanced.
+    ClientMovesClock,
+    /// Any writer may use another principal's lease.
+    OwnerlessLease,
+    /// A schedule runs after its author was removed.
+    OrphanSchedule,
+    /// One tenant may hold all read views of a shard.
+    UnsharedViews,
+    /// Errors bypass the filter for responses.
+    RawErrors,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 48] = [
+    pub const ALL: [Defect; 53] = [
         Defect::AckBeforeSync,
         Defect::ApplyBeforeCommit,
         Defect::SkipReadValidation,
@@ -157,6 +167,11 @@ impl Defect {
         Defect::IgnoreRollback,
         Defect::LateCatalog,
         Defect::TrustChecksums,
+        Defect::ClientMovesClock,
+        Defect::OwnerlessLease,
+        Defect::OrphanSchedule,
+        Defect::UnsharedViews,
+        Defect::RawErrors,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -210,6 +225,11 @@ impl Defect {
             Defect::IgnoreRollback => "ignore-rollback",
             Defect::LateCatalog => "late-catalog",
             Defect::TrustChecksums => "trust-checksums",
+            Defect::ClientMovesClock => "client-moves-clock",
+            Defect::OwnerlessLease => "ownerless-lease",
+            Defect::OrphanSchedule => "orphan-schedule",
+            Defect::UnsharedViews => "unshared-views",
+            Defect::RawErrors => "raw-errors",
         }
     }
 }

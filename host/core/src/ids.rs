@@ -11,7 +11,7 @@ mod name;
 mod component;
 mod request;
 
-pub use caller::{Caller, CallerPrincipal};
+pub use caller::{Caller, CallerPrincipal, Owner};
 pub use component::{ComponentHash, ComponentRef, HashError};
 pub(crate) use hex::hex;
 pub use lease::{LeaseId, LeaseIdError};

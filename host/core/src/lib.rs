@@ -26,6 +26,8 @@
 //! - `state`: the state of a shard, with its parts in memory
 //! - `protocol`: commands and outcomes of the log, requests and responses of the network
 //! - `authorize`: the permissions that a request needs
+//! - `redact`: the filter for responses and errors
+//! - `cost`: the budget units of a request
 //! - `audited`: the requests that the audit log keeps
 //! - `apply`: the one function that changes a state; queries
 //! - `across`: the state machines that drive a transaction across shards
@@ -61,7 +63,8 @@
 //! key with a name and roles), **access list** (the roles and principals of a cluster), **grant** (the permissions of one
 //! client), **reach** (the keys that the functions of a name may touch), **budget** (the work that a principal may ask for
 //! in a second), **quota** (the keys and bytes that may be stored under a prefix), **publisher** (a principal that may
-//! sign components), **audit log** (changes of the cluster and refusals, with their authors).
+//! sign components), **tenant** (a principal without `admin`), **owner** (the holder of a shared
+//! resource), **share** (the part of a resource that one tenant may hold), **audit log** (changes of the cluster and refusals, with their authors).
 //!
 //! **Transactions.** **Transaction**, **read set**, **write set**, **operation** (one step of a
 //! transaction), **expectation** (the claim of a read that must still hold), **conflict** (a read that does
@@ -99,6 +102,8 @@ pub mod two_phase;
 pub mod state;
 pub mod protocol;
 pub mod authorize;
+pub mod redact;
+pub mod cost;
 pub mod audited;
 pub mod apply;
 pub mod across;

@@ -76,8 +76,8 @@ pub const LARGE_COMPONENTS_MAX: usize = 16;
 /// One part of an upload: 1 MiB, so that neither an entry nor a heartbeat waits long for it.
 pub const UPLOAD_PART_BYTES_MAX: usize = 1 << 20;
 
-/// Uploads in parts that a shard keeps at once: at most 96 MiB on its disks.
-pub const UPLOADS_MAX: usize = 4;
+/// Uploads in parts that a shard keeps at once: at most 192 MiB on its disks.
+pub const UPLOADS_MAX: usize = 8;
 
 /// An upload without a new part for this long in entry time (15 minutes) is over: longer than the
 /// leader may take to compile the component before the last entry.
@@ -147,7 +147,11 @@ pub const SESSION_WINDOW: usize = 1024;
 /// Bytes of outcomes that a session remembers; the oldest are forgotten first.
 pub const SESSION_BYTES_MAX: usize = 4 << 20;
 
-/// Sessions of a shard; the longest idle one is closed when one more opens.
+/// Bytes of outcomes in all sessions of a shard. Above it, the owner with the most bytes loses its
+/// longest idle sessions.
+pub const SESSIONS_BYTES_MAX: usize = 64 << 20;
+
+/// Sessions of a shard. Above it, the owner with the most sessions loses its longest idle one.
 pub const SESSIONS_MAX: usize = 10_000;
 
 /// A session idle for this long in entry time (one hour) is closed.
@@ -221,6 +225,14 @@ pub const PACK_ENTRIES_MAX: usize = 32;
 /// Nodes of a cluster: more nodes would only make the placement map and the status harder to read.
 pub const NODES_MAX: usize = 16;
 
+/// A tenant holds at most one of this many parts of a shared resource, and one part is reserved for
+/// administrators. With four, one tenant still has 250,000 leases per shard and 256 connections.
+pub const SHARE_DIVISOR: usize = 4;
+
+/// The shortest overlap for an administrator who rotates its own key: longer than the command takes
+/// to return the new ticket.
+pub const OWN_ROTATION_MS_MIN: u64 = 60_000;
+
 /// Roles of a cluster; also patterns of names whose functions have a reach.
 pub const ROLES_MAX: usize = 256;
 
@@ -282,6 +294,7 @@ const _: () = assert!(READS_BYTES_MAX >= VALUE_BYTES_MAX + KEY_BYTES_MAX);
 const _: () = assert!(
     READS_BYTES_MAX + CONFLICTS_MAX * (KEY_BYTES_MAX + 64) + RESULTS_BYTES_MAX < SESSION_BYTES_MAX
 );
+const _: () = assert!(SESSION_BYTES_MAX < SESSIONS_BYTES_MAX / SHARE_DIVISOR);
 const _: () = assert!(SESSION_BYTES_MAX > VALS_BYTES_MAX + 4096);
 
 // Process limits: the answers and the memory of one node.

@@ -17,15 +17,16 @@ mod timed;
 
 pub use command::{Command, Entry, RestoredPart, Upload, UploadPart};
 pub use info::{
-    BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo,
-    LeasePage, NodeStatus, ReplicaStatus, ViewInfo,
+    BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, Holdings,
+    LeaseInfo, LeasePage, NodeStatus, ReplicaStatus, ViewInfo,
 };
 pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use outcome::{Outcome, OutcomeKind};
 pub use pack::{entry_count, pack, unpack};
 pub use page::{ChangesPage, Item, Page};
 pub use request::{
-    At, ChangesFrom, ChangesRequest, Consistency, PROTOCOL_VERSION, Query, Request, ScanRequest,
+    At, ChangesFrom, ChangesRequest, Consistency, JoinProof, PROTOCOL_VERSION, Query, Request,
+    ScanRequest,
 };
 pub use response::{DryRun, ErrorReply, QueryReply, Rehearsal, Response};
 pub use scan_token::ScanToken;

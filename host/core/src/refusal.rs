@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::share_of;
 use crate::ids::{LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
@@ -129,6 +130,45 @@ pub enum Refusal {
     TooManyQuotas,
     /// The keys and values that a cross-shard call reads are too large.
     CallReadsTooLarge { bytes: u64 },
+    /// Another principal granted the lease.
+    LeaseOfAnother { lease: LeaseId },
+    /// The caller holds its whole share of a resource, or only the reserve is left.
+    OverShare { resource: Resource },
+    /// The leases that a tenant's transaction revokes have too many keys together.
+    RevokesTooMany,
+    /// The author of the schedule was removed, has expired, or lacks a permission for it.
+    AuthorRevoked,
+}
+
+/// A resource of a shard of which each tenant has a share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Resource {
+    Leases,
+    Schedules,
+    Names,
+    Components,
+    LargeComponents,
+    Uploads,
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (capacity, what) = match self {
+            Self::Leases => (LEASES_MAX, "leases and keys with a time to live"),
+            Self::Schedules => (SCHEDULES_MAX, "schedules"),
+            Self::Names => (ALIASES_MAX, "names"),
+            Self::Components => (COMPONENTS_MAX, "components"),
+            Self::LargeComponents => (LARGE_COMPONENTS_MAX, "large components"),
+            Self::Uploads => (UPLOADS_MAX, "unfinished uploads"),
+        };
+        let share = share_of(capacity);
+        write!(
+            f,
+            "a principal may hold {share} {what} per shard, and all principals without `admin` \
+             {} together: remove some, or ask an administrator (`aspen access holdings`)",
+            capacity - share
+        )
+    }
 }
 
 /// The unit of a quota's limit.
@@ -157,9 +197,7 @@ impl fmt::Display for Refusal {
             Self::FunctionUnknown => write!(f, "the component has no such function"),
             Self::BadArguments => write!(f, "the arguments do not fit the function"),
             Self::ArgumentsTooLarge { bytes } => large(f, "arguments are", bytes, VALS_BYTES_MAX),
-            Self::TooManyOperations { operations } => {
-                write!(f, "transaction has {operations} operations, limit is {TXN_OPS_MAX}")
-            }
+            Self::TooManyOperations { operations } => many(f, operations),
             Self::TooManyReadsAndWrites { reads, writes } => long(f, reads, writes),
             Self::TransactionTooLarge { bytes } => large(f, "transaction is", bytes, TXN_BYTES_MAX),
             Self::ComponentTooLarge { bytes } => {
@@ -179,9 +217,7 @@ impl fmt::Display for Refusal {
             Self::IntervalOutOfRange { every_ms } => {
                 outside(f, "interval is", every_ms, SCHEDULE_EVERY_MS)
             }
-            Self::ScheduleWithReads => {
-                write!(f, "a scheduled call cannot depend on reads made before")
-            }
+            Self::ScheduleWithReads => write!(f, "a scheduled call cannot depend on earlier reads"),
             Self::LeaseUnknown { lease } => write!(f, "lease {lease} is unknown or over"),
             Self::TooManyLeases => full(f, LEASES_MAX, "leases, no more fit"),
             Self::LeaseFull { lease } => {
@@ -217,11 +253,36 @@ impl fmt::Display for Refusal {
             | Self::LeaseAcrossShards
             | Self::RangeAcrossShards
             | Self::GetAfterWrite { .. } => self.fmt_across(f),
+            Self::LeaseOfAnother { .. }
+            | Self::OverShare { .. }
+            | Self::RevokesTooMany
+            | Self::AuthorRevoked => self.fmt_tenant(f),
         }
     }
 }
 
 impl Refusal {
+    /// Prints a refusal that only tenants get.
+    fn fmt_tenant(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LeaseOfAnother { lease } => {
+                write!(f, "access denied: lease {lease} belongs to another principal")
+            }
+            Self::OverShare { resource } => write!(f, "over share: {resource}"),
+            Self::RevokesTooMany => write!(
+                f,
+                "the revoked leases have more than {LEASE_KEYS_MAX} keys, or too many bytes with \
+                 the writes: revoke each lease in a transaction of its own"
+            ),
+            Self::AuthorRevoked => write!(
+                f,
+                "its author is removed, expired or lacks a permission: fix that and run \
+                 `aspen unpause`, or schedule it again"
+            ),
+            _ => Ok(()),
+        }
+    }
+
     /// Prints a refusal that only transactions and functions across shards get.
     fn fmt_across(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -262,6 +323,10 @@ fn over(
         write!(f, ", {share} of them on this shard")?;
     }
     write!(f, ": delete keys, or ask an administrator")
+}
+
+fn many(f: &mut fmt::Formatter<'_>, operations: &u64) -> fmt::Result {
+    write!(f, "transaction has {operations} operations, limit is {TXN_OPS_MAX}")
 }
 
 fn long(f: &mut fmt::Formatter<'_>, reads: &u64, writes: &u64) -> fmt::Result {

@@ -112,7 +112,7 @@ fn request_of_a_stranger_to_the_session_is_refused() {
     let mut shard = Shard::new();
     let (stamp, request) = (Timestamp::new(1), shard.next());
     let caller = Caller::new([9; 32]);
-    let entry = Entry { stamp, seed: 1, caller, request, command: call("append") };
+    let entry = Entry { stamp, seed: 1, caller, tenant: None, request, command: call("append") };
     let applied = apply(&mut shard.model, &Native, ShardId::new(0), shard.router, &entry).unwrap();
     let outcome: Outcome = decode(&applied.outcome).unwrap();
     assert_eq!(outcome, Outcome::Refused(Refusal::SessionUnknown));

@@ -15,7 +15,7 @@ use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::ids::{Caller, ComponentRef, LeaseId, Name, Revision, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{LEASE_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
 use aspen_core::protocol::{Command, Outcome};
-use aspen_core::state::{FirstRun, NewSchedule, Retention, State};
+use aspen_core::state::{FirstRun, NewSchedule, Retention, ScheduledRun, State};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;
 use shard::{Shard, call, delete, key, set, value_of};
@@ -39,12 +39,14 @@ fn each_change_names_its_cause() {
     let (name, first) = (Name::new("s").unwrap(), FirstRun::After(100));
     let new = NewSchedule { name: name.clone(), call: called, first, every_ms: None };
     shard.run(Command::Schedule(new));
-    // The time to live is over: a revision of its own, before the tick that runs the schedule.
+    // The time to live is over: a revision of its own, before the entry that runs the schedule.
     shard.clock += 100;
-    shard.entry(None, Command::Tick);
+    let (_, due) = shard.model.resident().schedules.iter().next().unwrap();
+    let run = ScheduledRun::new(&name, due, Some(Default::default()));
+    shard.entry(None, Command::RunSchedule(run));
     let txn = TxnId { begun: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
     let part = Transact::writes([set("a", "2")]);
-    shard.entry(None, Command::Prepare(Prepare { txn, part }));
+    shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
 
     let (caller, function) = (Caller::LOCAL, "append".to_string());
     let found: Vec<_> =

@@ -30,7 +30,8 @@ impl Shard {
     fn run(&mut self, command: Command) -> Outcome {
         self.time += 1;
         let stamp = Timestamp::new(self.time);
-        let entry = Entry { stamp, seed: 1, caller: Caller::LOCAL, request: None, command };
+        let entry =
+            Entry { stamp, seed: 1, caller: Caller::LOCAL, tenant: None, request: None, command };
         let router = ShardRouter::new(1).unwrap();
         let applied = apply(&mut self.model, &NoFunctions, ShardId::new(0), router, &entry);
         self.model.check();
@@ -136,7 +137,7 @@ fn canary_ends_when_the_name_moves_and_keeps_its_component_until_then() {
     shard.remove("b");
     assert_eq!(shard.point("a", "two"), Outcome::Pointed);
     let alias = shard.model.alias(&name("a")).unwrap().unwrap();
-    assert_eq!((alias.now().component, alias.canary), (hash("two"), None));
+    assert_eq!((alias.now().component, &alias.canary), (hash("two"), &None));
     canary(&mut shard, "a", Some(("one", 5)));
     assert_eq!(canary(&mut shard, "a", None), Outcome::Pointed);
     assert!(shard.model.has_component(&hash("one")).unwrap(), "it is in the history");
@@ -148,6 +149,7 @@ fn canary_gets_its_share_of_tags_and_tags_stay_together() {
         component: hash(component),
         time: Timestamp::new(1),
         caller: Caller::LOCAL,
+        deployer: None,
     };
     let alias = |percent| {
         let canary = Some(Canary { pointed: pointed("two"), percent });

@@ -16,7 +16,7 @@ use aspen_core::limits::{
 };
 use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{FirstRun, NewSchedule, Schedule, State};
+use aspen_core::state::{FirstRun, NewSchedule, Schedule, ScheduledRun, State};
 use aspen_core::transaction::{Expectation, Transact};
 use aspen_core::two_phase::Prepare;
 use aspen_core::view::View;
@@ -46,7 +46,9 @@ impl Scheduling for Shard {
 
     fn tick(&mut self, clock: u64) -> Outcome {
         self.clock = clock;
-        self.entry(None, Command::Tick)
+        let due = self.model.resident().schedules.due(Timestamp::new(clock)).next();
+        let run = due.map(|(name, it)| ScheduledRun::new(name, it, Some(it.call.scope.clone())));
+        self.entry(None, run.map_or(Command::Tick, Command::RunSchedule))
     }
 
     fn left(&self, it: &str) -> Option<&Schedule> {
@@ -172,7 +174,8 @@ fn schedule_waits_for_locked_keys_and_runs_once() {
     shard.schedule(new("s", "append", FirstRun::After(0), Some(1_000)));
     let txn = TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(0), nonce: 1 };
     let part = Transact::writes(vec![set("log", "y")]);
-    let prepared = shard.entry(None, Command::Prepare(Prepare { txn, part }));
+    let prepared =
+        shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
     assert!(matches!(prepared, Outcome::Prepared(_)), "{prepared:?}");
     for _ in 0..2 {
         assert_eq!(refused(shard.tick(2_000)), Refusal::Locked { by: txn });
@@ -231,4 +234,20 @@ fn request_to_schedule_that_is_repeated_changes_nothing() {
     assert_eq!(shard.entry(request, Command::Schedule(new)), first);
     assert_eq!(shard.tick(9_000), Outcome::Ticked);
     assert_eq!(shard.runs(), 1);
+}
+
+#[test]
+fn schedule_runs_only_as_the_leader_has_authorized_it() {
+    let mut shard = Shard::new();
+    let run = |shard: &Shard, scope| {
+        Command::RunSchedule(ScheduledRun::new(&name("a"), shard.left("a").unwrap(), scope))
+    };
+    shard.schedule(new("a", "abort", FirstRun::After(0), Some(1_000)));
+    let outdated = run(&shard, Some(Default::default()));
+    shard.schedule(new("a", "append", FirstRun::After(0), Some(1_000)));
+    assert_eq!(shard.entry(None, outdated), Outcome::Ticked, "the schedule was replaced");
+    assert_eq!(shard.entry(None, Command::Tick), Outcome::Ticked);
+    let revoked = run(&shard, None);
+    assert_eq!(refused(shard.entry(None, revoked)), Refusal::AuthorRevoked);
+    assert!(shard.left("a").unwrap().is_paused() && shard.runs() == 0);
 }

@@ -49,7 +49,7 @@ fn filled() -> Shard {
     let (name, first) = (Name::new("later").unwrap(), FirstRun::After(9_000));
     shard.entry(None, Command::Schedule(NewSchedule { name, call, first, every_ms: None }));
     let part = Transact { then: vec![Operation::Write(set("e", "5"))], ..Transact::default() };
-    shard.entry(None, Command::Prepare(Prepare { txn, part }));
+    shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
     shard
 }
 

@@ -386,7 +386,13 @@ fn shard_holds_a_bounded_number_of_leases() {
     let due = Timestamp::new(1_000_000);
     for number in 1..LEASES_MAX as u64 {
         let lease = LeaseId::new(1_000 + number);
-        let image = LeaseImage { lease, ttl_ms: 1_000_000, due, is_private: false };
+        let image = LeaseImage {
+            lease,
+            ttl_ms: 1_000_000,
+            due,
+            is_private: false,
+            owner: Default::default(),
+        };
         shard.model.resident_mut().leases.restore(image);
     }
     assert!(commits(shard.operate(vec![put("a", "", Expiry::After(1_000))])));

@@ -163,7 +163,7 @@ fn txn_across_shards_has_one_time_and_what_follows_is_not_before() {
 }
 
 fn prepare(world: &mut World, shard: u16, nonce: u64, part: Transact) -> Outcome {
-    world.one(shard, Command::Prepare(Prepare { txn: txn(nonce), part }))
+    world.one(shard, Command::Prepare(Prepare { txn: txn(nonce), part, owner: Default::default() }))
 }
 
 fn finish(world: &mut World, shard: u16, nonce: u64, branch: Option<Branch>) -> Outcome {

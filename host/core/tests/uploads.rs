@@ -145,6 +145,7 @@ fn upload_belongs_to_who_began_it() {
         stamp: Timestamp::new(shard.clock),
         seed: 1,
         caller: Caller::new([9; 32]),
+        tenant: None,
         request: None,
         command: finish("bank", &whole),
     };

@@ -15,6 +15,7 @@
 //! Rooms, bottom to top; each uses only those above it in this list:
 //! - `limits`: sizes and times, of the wire and of one process
 //! - `backoff`: the doubling pause between attempts
+//! - `pool`: slots of which each tenant has a share
 //! - `address`, `peer`, `secret`, `ticket`: the identity and the address of a peer, and the text that leads
 //!   to a cluster
 //! - `frame`, `error`, `transport`: the terms that every transport shares, the simulator's too
@@ -23,6 +24,7 @@
 pub mod limits;
 
 mod backoff;
+mod pool;
 
 mod address;
 mod peer;
@@ -42,6 +44,7 @@ pub use backoff::Backoff;
 pub use error::{Cause, NetError, NoReplyCause};
 pub use frame::{Frame, FrameDecoder, FrameError, FrameKind, encode_frames};
 pub use peer::{PeerAddr, PeerId, PeerParseError};
+pub use pool::{PoolSlot, SharedPool};
 #[cfg(not(madsim))]
 pub use quic::CloseCode;
 pub use quic::{IrohConfig, IrohTransport};

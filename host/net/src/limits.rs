@@ -70,7 +70,14 @@ pub const HANDSHAKES_MAX: usize = 256;
 /// Admitted connections of nodes (Raft, Snapshot), kept apart so that clients cannot use them up.
 pub const NODE_CONNECTIONS_MAX: usize = 256;
 
-/// Admitted connections of clients. More are closed as `Busy`.
+/// Requests that one tenant has in flight on all its connections to a node; a waiting watch is one.
+/// Then the node stops reading. This also bounds the rate of refusals, which wait for a second.
+pub const TENANT_REQUESTS_MAX: usize = 2 * REQUESTS_IN_FLIGHT_MAX;
+
+/// Bytes of these requests.
+pub const TENANT_BYTES_MAX: usize = STREAM_BYTES_MAX;
+
+/// Admitted connections of clients, of which a tenant has its share. More are closed as `Busy`.
 pub const CLIENT_CONNECTIONS_MAX: usize = 1_024;
 
 /// Longest deadline of a request. A longer one is taken as this.

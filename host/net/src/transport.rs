@@ -9,6 +9,7 @@
 
 use std::{net::IpAddr, pin::Pin, time::Duration};
 
+use aspen_core::ids::Owner;
 use bytes::Bytes;
 
 use crate::error::NetError;
@@ -72,6 +73,11 @@ pub trait Handler: Send + Sync + 'static {
     /// Decides if `from` may ask for this purpose; called right after the handshake.
     /// A connection for snapshots must be admitted for Raft first. The text gives the reason and is shown to the refused peer.
     fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String>;
+
+    /// Returns the owner whose share the connections and requests of an admitted client count for.
+    fn owner(&self, _from: PeerId) -> Owner {
+        Owner::ADMIN
+    }
 
     /// Waits until an admitted peer must go: its connection ends then, with the requests under way. It may come again, and
     /// is asked for anew.

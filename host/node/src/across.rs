@@ -18,6 +18,7 @@ mod locks;
 mod sweep;
 mod transact;
 
+pub use attempt::Requester;
 pub use call::call;
 pub use locks::{locked_by, settle, unlocked, wait_for};
 pub use sweep::sweep;

@@ -8,7 +8,7 @@
 //!             <-- done: no node serves till
 //! ```
 //!
-//! The check reads only the copy, so a request costs no message. The state machine knows nothing of permissions, so
+//! The check reads only the copy, so a request costs no message. Apply reads only what the entry records, so
 //! replicas cannot differ over them. Promises that there is one door: [`serve`](crate::requests) asks here for every request
 //! of a client, before the request does anything and again before the answer leaves. Leaves out which permission a request
 //! needs (`aspen_core::authorize`).
@@ -18,7 +18,6 @@ pub mod budgets;
 mod change;
 mod check;
 mod copy;
-mod leases;
 mod mark;
 mod signatures;
 mod stamp;
@@ -27,6 +26,5 @@ pub use budgets::BUDGETS_KEY;
 pub use change::{change, list, policy};
 pub use check::{allowed, is_about_node, is_current, lasts, try_to_renew};
 pub use copy::{begin, follow, is_settled};
-pub use leases::check_leases;
 pub use signatures::{add_signature, check_signature};
-pub use stamp::stamp;
+pub use stamp::{scope_of, stamp};

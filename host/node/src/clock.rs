@@ -17,6 +17,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::Timestamp;
@@ -121,20 +122,32 @@ impl ShardClock {
         now.max(Timestamp::new(self.node.now_ms()))
     }
 
-    /// Lets no entry after one of time `last` be before `time`, unless that is ahead of this clock by more than
-    /// [`CLIENT_AHEAD_MAX`].
-    pub fn follow(&self, last: Timestamp, time: Timestamp) {
-        let ahead = time.since(self.now(last));
-        if ahead <= CLIENT_AHEAD_MAX.as_millis() as u64 {
-            self.now(time);
+    /// Lets no entry after one of time `last` be before `time`, which a client sent, if that is at
+    /// most `allowance` ahead of the node's clock. Otherwise returns how long the client's request
+    /// must wait. A time that is ahead by more than [`CLIENT_AHEAD_MAX`] is ignored.
+    ///
+    /// The bound is the node's clock, which no client moves: steps do not add up.
+    pub fn follow(
+        &self,
+        last: Timestamp,
+        time: Timestamp,
+        allowance: Duration,
+    ) -> Option<Duration> {
+        let ahead = Duration::from_millis(time.since(self.now(last)));
+        let of_node = Duration::from_millis(self.ahead_ms(time));
+        if ahead.is_zero() || ahead > CLIENT_AHEAD_MAX {
+            return None;
         }
+        if of_node > allowance && !is_planted(Defect::ClientMovesClock) {
+            return Some(ahead.min(of_node - allowance));
+        }
+        self.now(time);
+        None
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const HOUR: i64 = 3_600_000;
@@ -204,9 +217,20 @@ mod tests {
     fn clock_follows_a_client_as_far_as_nodes_may_differ() {
         let (_, node, right) = node(0);
         let (shard, right) = (ShardClock::new(node), Timestamp::new(right));
-        shard.follow(right, right.after(9_000));
+        let follow = |ms| shard.follow(right, right.after(ms), CLIENT_AHEAD_MAX);
+        assert_eq!(follow(9_000), None);
         assert!(shard.now(right) >= right.after(9_000));
-        shard.follow(right, right.after(HOUR as u64));
-        assert!(shard.now(right) < right.after(HOUR as u64));
+        assert_eq!(follow(HOUR as u64), None);
+        assert!(follow(18_000).is_some(), "steps do not add up");
+        assert!(shard.now(right) < right.after(18_000));
+    }
+
+    #[test]
+    fn tenant_waits_for_the_clock_instead_of_moving_it() {
+        let (_, node, right) = node(0);
+        let (shard, right) = (ShardClock::new(node), Timestamp::new(right));
+        let wait = shard.follow(right, right.after(9_000), Duration::from_millis(100));
+        assert!(wait.is_some_and(|wait| wait <= Duration::from_millis(8_900)), "{wait:?}");
+        assert!(shard.now(right) < right.after(9_000));
     }
 }

@@ -19,7 +19,7 @@ mod audit_queue;
 mod slot;
 mod usage;
 
-pub use access::{Access, Members};
+pub use access::{Access, Members, Operators, removal_notice};
 pub use attempts::AttemptGuard;
 pub use audit_queue::AuditQueue;
 pub use find::{find, led, led_and_ready};

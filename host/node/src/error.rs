@@ -43,7 +43,7 @@ pub enum FolderError {
         path.display()
     ))]
     Form { path: PathBuf, form: u32, expected: u32 },
-    /// A development build wrote the directory before format 1.
+    /// Another development build wrote the directory.
     #[snafu(display(
         "{} was written by an older development build of Aspen, whose format this binary does \
          not read: run `aspen export` with that build and `aspen import` into a new cluster, or \

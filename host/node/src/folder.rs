@@ -37,12 +37,18 @@ use crate::error::{
 
 const FORMAT: u32 = 1;
 
+/// Identifies the stored types while format 1 may still change, so that a directory of another
+/// development build is refused. It is a hash of `tests/golden/names-1.txt`; a test checks that.
+pub const SCHEMA: u32 = 0x87ba_e59e;
+
 /// The identity of a node. Only its address ever changes; the members of the cluster are replicated data
 /// and not in here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The format version of the data directory.
     pub format: u32,
+    /// The [`SCHEMA`] of the binary that created the directory.
+    pub schema: u32,
     /// The cluster, as 32 hex digits.
     #[serde(with = "hex_cluster")]
     pub cluster: u128,
@@ -70,13 +76,17 @@ pub struct Identity {
     /// The key of an operator who may do everything on this node, until it starts the next time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rescuer: Option<PeerId>,
+    /// The key of the ticket in the directory of a node that joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operator: Option<PeerId>,
 }
 
-/// The one field of the file that every version of the program reads.
+/// The fields of the file that every version of the program reads.
 #[derive(Deserialize)]
 struct Format {
     /// `None` in directories of development builds that predate format 1.
     format: Option<u32>,
+    schema: Option<u32>,
 }
 
 mod hex_cluster {
@@ -99,6 +109,7 @@ impl Identity {
         let (format, listen, has_log, is_restoring) = (FORMAT, None, false, false);
         Self {
             format,
+            schema: SCHEMA,
             cluster,
             node,
             shards,
@@ -110,6 +121,7 @@ impl Identity {
             peers,
             clients,
             rescuer: None,
+            operator: None,
         }
     }
 
@@ -229,10 +241,11 @@ impl Folder {
         ensure!(path.exists(), EmptySnafu { path: &self.path });
         let text = std::fs::read(&path).context(IoSnafu { what: "read", path: &path })?;
         // The format first: a file of another format may have other fields.
-        let Format { format } =
+        let Format { format, schema } =
             serde_json::from_slice(&text).context(DamagedSnafu { path: &path })?;
         let form = format.context(PreReleaseSnafu { path: &self.path })?;
         ensure!(form == FORMAT, FormSnafu { path, form, expected: FORMAT });
+        ensure!(schema == Some(SCHEMA), PreReleaseSnafu { path: &self.path });
         serde_json::from_slice(&text).context(DamagedSnafu { path })
     }
 

@@ -92,10 +92,11 @@ mod tests;
 
 pub use aspen_functions::WasmFunctions;
 pub use config::{Clock, NodeConfig, Timing};
+pub use context::removal_notice;
 pub use embedded::{Embedded, open, open_sharded};
 pub use error::{FolderError, NodeError};
 pub use examination::{ReplicaReport, examine_folder};
-pub use folder::{Folder, Identity, replace as replace_file, secret_file};
+pub use folder::{Folder, Identity, SCHEMA, replace as replace_file, secret_file};
 pub use node::{NodeHandler, ShardedRaftNode};
 pub use peer::PlacementMap;
 pub use placement::{WAITS_FOR_SNAPSHOT, is_running};

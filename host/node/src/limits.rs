@@ -192,9 +192,14 @@ pub const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 /// each shard.
 pub const EXPIRY_CHECK_SHARE: Duration = Duration::from_millis(1);
 
-/// The time by which a client's knowledge of other shards may put a shard's time ahead. It covers nodes that know
-/// different medians after a restart. A client that lies ends leases earlier by so much.
+/// The time by which an administrator's knowledge of other shards may put a shard's time ahead of
+/// the node's clock. It covers nodes that know different medians after a restart. It is also the
+/// longest time for which a request waits for the shard's clock instead.
 pub const CLIENT_AHEAD_MAX: Duration = Duration::from_secs(10);
+
+/// The same for a tenant, which can end others' leases earlier by so much. More than clocks differ
+/// under NTP, so that an honest request rarely waits.
+pub const TENANT_AHEAD_MAX: Duration = Duration::from_millis(100);
 
 /// The difference between a machine's clock and the median of the nodes' clocks that entries bear: leases and
 /// schedules may be off by so much when another node leads. Clocks that are set by NTP differ by milliseconds.
@@ -384,3 +389,21 @@ pub const OUTGOING_KEEP: Duration = Duration::from_secs(30);
 
 /// Prefixes with a budget. A node compares the keys of each request with all of them. One more is refused.
 pub const BUDGETS_MAX: usize = 256;
+
+/// The time for which a request waits for its budget before the client must ask again: well below
+/// the time that a client waits for one answer.
+pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
+
+/// A token bucket holds the units of this time. Fuel and response bytes are charged afterwards, so
+/// this bounds the number of expensive requests that begin before the first one is charged.
+pub const BUDGET_BURST: Duration = Duration::from_millis(100);
+
+/// The least units per second for keep-alives and sessions: a client with a tiny budget must still
+/// be able to open its sessions and to keep some leases.
+pub const UPKEEP_UNITS_MIN: u32 = 100;
+
+/// Bytes of large responses that a node holds for one tenant until they are sent.
+pub const TENANT_RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// Smaller responses do not count for that bound. Their number is bounded by the transport.
+pub const LARGE_RESPONSE_BYTES: usize = 16 << 10;

@@ -5,13 +5,14 @@
 //! stops it.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_client::Client;
 use aspen_core::access::AuditKind;
 use aspen_core::codec::decode;
-use aspen_core::ids::{Caller, NodeId, ShardId};
+use aspen_core::ids::{Caller, NodeId, Owner, ShardId};
 use aspen_core::placement::{Placement, ShardRouter};
 use aspen_core::protocol::{
     Command, ErrorReply, NodeMetrics, Outcome, ReplicaStatus, RestoredPart,
@@ -20,10 +21,11 @@ use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
 use aspen_store::{Log, lacks_room};
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join_all, select};
 use futures::stream::{self, StreamExt};
 use snafu::ResultExt;
 use tokio::sync::{OnceCell, Semaphore};
+use tokio::time::sleep;
 
 use crate::across;
 use crate::authorization::{self, audit};
@@ -32,7 +34,7 @@ use crate::config::{NodeConfig, Timing, raft_config};
 use crate::context::{Access, MemberTransport, NodeContext, ReplicaOpener, led};
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
 use crate::folder::Identity;
-use crate::limits::{FOUNDING_WAIT, HANDOVER_WAIT, OPEN_AT_ONCE};
+use crate::limits::{ACCESS_AGE_MAX, FOUNDING_WAIT, HANDOVER_WAIT, OPEN_AT_ONCE};
 use crate::peer::PlacementMap;
 use crate::peer_requests;
 use crate::periodic;
@@ -337,18 +339,41 @@ impl Handler for NodeHandler {
         let node = &self.0.context;
         let what = if purpose == Purpose::Client { "is no client" } else { "is no node" };
         let admitted = node.access().admit(from.id, purpose);
-        admitted.inspect_err(|_| audit::note_refusal(node, AuditKind::Stranger, from, what))
+        admitted.inspect_err(|_| audit::note_refusal(node, AuditKind::Stranger, from, what))?;
+        let client = node.access().grants().find(from.id).filter(|_| purpose == Purpose::Client);
+        client.map_or(Ok(()), |client| authorization::lasts(node, &client)).map_err(|expired| {
+            audit::note_refusal(node, AuditKind::Denial, from, "has no permission any more");
+            expired.to_string()
+        })
+    }
+
+    fn owner(&self, from: PeerId) -> Owner {
+        self.0.context.access().grants().find(from).map_or(Owner::ADMIN, |client| client.owner)
     }
 
     fn dismissed(&self, from: PeerId, purpose: Purpose) -> BoxFuture<()> {
-        let access = self.0.context.opener().transport.access.clone();
-        match purpose {
-            Purpose::Client => Box::pin(async move { access.dismissed(from).await }),
-            Purpose::Raft | Purpose::Snapshot => Box::pin(std::future::pending()),
-        }
+        let opener = self.0.context.opener();
+        let (access, clock) = (opener.transport.access.clone(), opener.clock.clone());
+        // The connection must not hold the permissions: a change waits until nothing does.
+        let client = access.grants().find(from).filter(|_| purpose == Purpose::Client);
+        let (until, counted) = client.map(|it| (it.grant.until, it.account.connect())).unzip();
+        Box::pin(async move {
+            let _counted = counted;
+            let expired = async {
+                let Some(until) = until.flatten() else { return std::future::pending().await };
+                while let left @ 1.. = until.get().saturating_sub(clock.now_ms()) {
+                    sleep(Duration::from_millis(left).min(ACCESS_AGE_MAX)).await;
+                }
+            };
+            select(pin!(access.dismissed(from, purpose)), pin!(expired)).await;
+        })
     }
 
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes> {
+        // The connection of a removed node ends too, but it may have sent more.
+        if purpose != Purpose::Client && !self.0.context.access().is_member(from.id) {
+            return Box::pin(std::future::ready(peer_requests::refuse_non_member()));
+        }
         handle(self.0.context.clone(), from, purpose, body)
     }
 }

@@ -18,7 +18,7 @@ mod snapshot_message;
 
 pub use client::{AskError, PeerReplica, ShardNetwork, parse_address};
 pub use compile_message::{CompileReply, ComponentSource};
-pub use leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
+pub use leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
 pub use message::{ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage, ReadIndex};
 pub use placement_map::PlacementMap;
 pub use raft_network::RaftNetwork;

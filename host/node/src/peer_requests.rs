@@ -7,4 +7,4 @@ mod leader;
 mod serve;
 
 pub use leader::serve_leader;
-pub use serve::serve;
+pub use serve::{refuse_non_member, serve};

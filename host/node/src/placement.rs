@@ -18,7 +18,7 @@ mod steer;
 mod wanted;
 
 pub use address::{is_running, tell_address};
-pub use change::{change, check_invitation};
+pub use change::{Joining, change, check_invitation, check_proof};
 pub use founding::{create_group, found_map, is_served};
 pub use host::{host, open_replica};
 pub use map::{follow, look_at_map};

@@ -145,7 +145,12 @@ async fn join_and_new_protocol_version_do_not_pass_each_other() {
     assert!(system::read::<u32>(node, PROTOCOL_KEY, &mut old_reads).unwrap() < next);
     raise(node, &map, next).await.unwrap();
     let join = PlacementChange::AddNode { address: format!("{}@127.0.0.1:1", "07".repeat(32)) };
-    let joined = placement::change(node, join, None, Some(PROTOCOL_VERSION)).await;
+    let joined = placement::change(
+        node,
+        join,
+        placement::Joining { knows: Some(PROTOCOL_VERSION), ..Default::default() },
+    )
+    .await;
     assert!(matches!(joined, Err(ErrorReply::Invalid { reason }) if reason.contains("upgrade")));
 
     // A change that has read the old version is made again.

@@ -7,6 +7,6 @@ mod open;
 mod past;
 mod steps;
 
-pub use open::open;
+pub use open::{open, too_many};
 pub use past::{open_past, pass, past};
 pub use steps::{close_all, take_step};

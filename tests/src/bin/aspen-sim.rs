@@ -110,7 +110,7 @@ mod simulator {
         /// No faults, registers only: the run that measures the simulator's speed
         #[arg(long)]
         registers: bool,
-        /// This story in place of random faults: diverge, upgrade, shapes or comeback (`sim/scenario.rs`)
+        /// This story in place of random faults: one of `sim/scenario.rs`, such as `hostile`
         #[arg(long)]
         scenario: Option<String>,
         /// Folder with the components, if they are built already

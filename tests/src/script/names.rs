@@ -98,7 +98,7 @@ fn meaning(world: &World, name: &str, key: &str) -> String {
     let component = ComponentRef::Name(name_of(name));
     let found = resolve(world.model(SHARD), &component, &key_of(key));
     let found = found.expect("the model never fails");
-    found.map_or("none".into(), |component| component.to_string())
+    found.map_or("none".into(), |component| component.component.to_string())
 }
 
 fn name_of(text: &str) -> Name {

@@ -71,7 +71,7 @@ pub fn sessions(world: &World) -> Vec<String> {
             [first, .., last] if numbers.len() > NUMBERS_SHOWN_MAX => format!("{first} to {last}"),
             few => few.join(" "),
         };
-        let (owner, floor) = (image.owner, image.floor);
+        let (owner, floor) = (image.caller, image.floor);
         format!(
             "session {session} of {owner}: kept {kept}, forgotten to {floor}, used at {used} ms"
         )

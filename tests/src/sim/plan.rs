@@ -166,6 +166,13 @@ impl Plan {
                 (self.nodes, self.shards) = ([5, 7][(self.seed % 2) as usize], 4);
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(3));
             }
+            Scenario::Hostile => {
+                self.workloads.extend([Workload::Leases, Workload::Schedules]);
+                self.workloads.extend(self.seed.is_multiple_of(5).then_some(Workload::Restores));
+                (self.nodes, self.shards) = (3, self.shards.min(3));
+                (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(8));
+                self.pause = Duration::from_millis(300);
+            }
             Scenario::Comeback => {
                 (self.nodes, self.shards, self.work) = (5, 5, Duration::from_secs(20));
             }

@@ -16,6 +16,7 @@ use super::comeback::come_back_empty;
 use super::diverge::diverge;
 use super::faults::Attack;
 use super::folders::mishandle_folders;
+use super::hostile::attack_tenants;
 use super::invariants::{leaks, liveness, replicas};
 use super::operator::{lose_the_replacement, roll_back};
 use super::plan::Plan;
@@ -71,6 +72,7 @@ pub async fn run(
         Some(Scenario::Replace) => lose_the_replacement(&cluster, &client, &trace).await,
         Some(Scenario::Rollback) => roll_back(&cluster, &client, &trace).await,
         Some(Scenario::Recovery) => lose_quorum(&cluster, &trace).await,
+        Some(Scenario::Hostile) => attack_tenants(&site, &client).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {

@@ -20,11 +20,13 @@ pub enum Scenario {
     Rollback,
     /// All of five or seven nodes stop, and the data is recovered from some of their disks.
     Recovery,
+    /// A principal with narrow permissions sends arbitrary requests, and is then removed.
+    Hostile,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 9] = [
+    pub const ALL: [Scenario; 10] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -34,5 +36,6 @@ impl Scenario {
         Scenario::Replace,
         Scenario::Rollback,
         Scenario::Recovery,
+        Scenario::Hostile,
     ];
 }

@@ -84,9 +84,9 @@ async fn cluster_client_does_everything_within_its_keys_and_nothing_beyond() {
         "read"
     );
     assert_eq!(write_needs(client.put("other", "1").await.unwrap_err()), "write:other");
-    // A lease ends with its keys, whoever wrote them.
     let foreign = admin.grant_lease("app/5", Duration::from_secs(60)).await.unwrap();
-    assert_eq!(write_needs(client.revoke_lease(foreign).await.unwrap_err()), "write");
+    let refused = client.revoke_lease(foreign).await.unwrap_err().to_string();
+    assert!(refused.contains("belongs to another principal"), "{refused}");
     client.revoke_lease(lease).await.unwrap();
     assert!(client.get("app/5").await.unwrap().is_none());
     client.close().await;

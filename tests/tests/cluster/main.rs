@@ -28,6 +28,7 @@ mod schedules;
 mod shards;
 mod stops;
 mod storage;
+mod tenants;
 mod time;
 mod transactions;
 mod typed;

@@ -327,7 +327,7 @@ async fn placement_takes_no_node_with_an_older_program() {
     let address = || format!("{}@127.0.0.1:1", "07".repeat(32));
     let older = [
         Request::Place(PlacementChange::AddNode { address: address() }),
-        Request::Join { address: address(), version: PROTOCOL_VERSION - 1 },
+        Request::Join { address: address(), version: PROTOCOL_VERSION - 1, proof: None },
     ];
     for answer in answers(older).await {
         assert!(format!("{answer:?}").contains("upgrade Aspen here"), "{answer:?}");

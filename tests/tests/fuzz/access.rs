@@ -1,9 +1,10 @@
 //! Requests and answers about the access list, for `codec.rs`.
 
 use aspen_core::access::{AccessChange, AccessList, AuditKind, Signature};
-use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Timestamp};
+use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Owner, Timestamp};
 use aspen_core::protocol::{ClientUsage, ErrorReply, Request, Response};
 use aspen_core::state::{CatalogChange, CatalogItem};
+use aspen_core::view::AliasTarget;
 
 pub fn requests() -> Vec<Request> {
     let role = Name::new("r").unwrap();
@@ -24,6 +25,7 @@ pub fn requests() -> Vec<Request> {
             Request::Policy,
             Request::CatalogLog { shard: Default::default(), after: Timestamp::new(300) },
             Request::Usage,
+            Request::Holdings { shard: Default::default() },
             sign,
             Request::Audit { kind: AuditKind::Denial, after: 300 },
         ])
@@ -32,7 +34,8 @@ pub fn requests() -> Vec<Request> {
 
 pub fn responses() -> Vec<Response> {
     let key = Caller::new([7; 32]);
-    let usage = ClientUsage { key, requests: 300, units: 300, denied: 2, over_budget: 1 };
+    let usage =
+        ClientUsage { key, requests: 300, units: 300, connections: 1, denied: 2, over_budget: 1 };
     vec![
         Response::Policy(Box::default()),
         Response::CatalogLog(vec![CatalogChange {
@@ -42,7 +45,18 @@ pub fn responses() -> Vec<Response> {
         Response::Access { epoch: 300, list: Box::new(AccessList::founded([key])) },
         Response::AccessChanged { epoch: 300, silent: vec![NodeId::new(1)] },
         Response::Usage(vec![usage]),
+        Response::Holdings(vec![Default::default()]),
+        Response::Joined { epoch: 300, node: NodeId::new(1), clients: vec![key] },
         Response::Error(ErrorReply::Denied { needs: "read:a*".parse().unwrap() }),
         Response::Error(ErrorReply::OverBudget { wait_ms: 300 }),
     ]
+}
+
+pub fn pointed() -> AliasTarget {
+    AliasTarget {
+        component: ComponentHash::new([7; 32]),
+        time: Timestamp::new(300),
+        caller: Caller::LOCAL,
+        deployer: Some(Box::new(Owner::new(300).into())),
+    }
 }

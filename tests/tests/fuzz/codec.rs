@@ -33,7 +33,7 @@ use aspen_core::two_phase::{
     Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Prepare, Vote,
 };
 use aspen_core::val::{Val, decode_vals, encode_vals};
-use aspen_core::view::{Alias, AliasTarget, Canary, Record};
+use aspen_core::view::{Alias, Canary, Record};
 use aspen_tests::fuzz::{allocated, mutated};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -116,7 +116,7 @@ fn commands() -> Vec<Command> {
         Command::Unschedule { name: Name::new("n").unwrap() },
         Command::Retain(Retention { ms: 300, bytes: 1 << 30 }),
         Command::SwitchProfile(ProfileId::new(300)),
-        Command::Prepare(Prepare { txn, part: transact.clone() }),
+        Command::Prepare(Prepare { txn, part: transact.clone(), owner: Default::default() }),
         Command::Decide(Decide {
             txn,
             decision: decision.clone(),
@@ -158,7 +158,7 @@ fn request_id() -> RequestId {
 
 pub fn entries() -> Vec<Entry> {
     let (stamp, caller, request) = (Timestamp::new(300), Caller::LOCAL, Some(request_id()));
-    let entry = |command| Entry { stamp, seed: 5, caller, request, command };
+    let entry = |command| Entry { stamp, seed: 5, caller, tenant: None, request, command };
     commands().into_iter().map(entry).collect()
 }
 
@@ -293,7 +293,13 @@ fn responses() -> Vec<Response> {
     let cluster =
         ClusterInfo { cluster: 300, shards: 2, node: NodeId::new(1), epoch: 3, placement, leaders };
     let item = Item { key: key("a"), record: record() };
-    let lease = LeaseInfo { lease: LeaseId::new(3), ttl_ms: 300, left_ms: 2, keys: vec![key("a")] };
+    let lease = LeaseInfo {
+        lease: LeaseId::new(3),
+        ttl_ms: 300,
+        left_ms: 2,
+        keys: vec![key("a")],
+        owner: Default::default(),
+    };
     let info = ComponentInfo {
         name: Name::new("n").unwrap(),
         component: ComponentHash::new([7; 32]),
@@ -347,8 +353,8 @@ fn responses_about_functions() -> Vec<Response> {
             }),
         }),
         Response::History(Alias {
-            history: vec![pointed()],
-            canary: Some(Canary { pointed: pointed(), percent: 5 }),
+            history: vec![access::pointed()],
+            canary: Some(Canary { pointed: access::pointed(), percent: 5 }),
         }),
         Response::Notes(vec![CallNote {
             shard: SHARD,
@@ -388,14 +394,6 @@ fn shard_status() -> ReplicaStatus {
         receiving: Some((3, 300)),
         lost_up_to: Some(LogIndex::new(301)),
         ..ReplicaStatus::default()
-    }
-}
-
-fn pointed() -> AliasTarget {
-    AliasTarget {
-        component: ComponentHash::new([7; 32]),
-        time: Timestamp::new(300),
-        caller: Caller::LOCAL,
     }
 }
 

@@ -4,7 +4,8 @@
 //! line that changes in any other way is a new form: see [`crate::FORMS`].
 
 use aspen_core::access::{
-    AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Policy, Principal, Signature,
+    AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Policy, PreviousKey, Principal,
+    Signature, Tenant,
 };
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::function::{
@@ -21,11 +22,11 @@ use aspen_core::protocol::{
     ReplicaStatus, Request, Response, RestoredPart, ScanRequest, ScanToken, Upload, UploadPart,
     ViewInfo, WatchToken,
 };
-use aspen_core::refusal::{QuotaUnit, Refusal};
+use aspen_core::refusal::{QuotaUnit, Refusal, Resource};
 use aspen_core::state::{
     Amount, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun,
-    LeaseImage, NewSchedule, Quota, QuotaLimit, Retention, Schedule, SessionImage, StateHash,
-    UploadParts, Verification,
+    LeaseImage, NewSchedule, Quota, QuotaLimit, Retention, Schedule, ScheduledRun, SessionImage,
+    StateHash, UploadParts, Verification,
 };
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
@@ -59,7 +60,7 @@ fn lines() -> String {
         RestoredPart LeasePage ComponentPart Rehearsal AccessList Principal AccessEvent
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
         AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
-        CatalogChange CatalogItem Policy
+        CatalogChange CatalogItem Policy Tenant PreviousKey Resource ScheduledRun
     }
 }
 
@@ -74,4 +75,10 @@ fn golden_names_keep_their_order() {
         assert_eq!(golden, now);
     }
     assert_eq!(golden.lines().count(), lines.lines().count(), "a type came or went");
+}
+
+#[test]
+fn schema_of_data_directories_follows_the_stored_types() {
+    let hash = seahash::hash(lines().as_bytes()) as u32;
+    assert_eq!(aspen_node::SCHEMA, hash, "set SCHEMA to {hash:#x}, then update the golden files");
 }

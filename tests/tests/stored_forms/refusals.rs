@@ -66,6 +66,19 @@ async fn directory_of_a_development_build_is_refused_with_the_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn stored_forms_directory_of_another_development_build_is_refused() {
+    for replacement in ["\"schema\": 1, \"was\"", "\"was\""] {
+        let dir = tempfile::tempdir().unwrap();
+        unpack_newest(dir.path());
+        let path = dir.path().join("node.json");
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(&path, text.replacen("\"schema\"", replacement, 1)).unwrap();
+        let refused = refused(dir.path(), &path).await;
+        assert!(refused.contains("development build") && refused.contains("`aspen export`"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stored_forms_state_of_another_form_is_refused() {
     for shard in ["shard-1", "system"] {
         let dir = tempfile::tempdir().unwrap();

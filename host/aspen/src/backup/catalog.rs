@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use aspen_core::access::Policy;
+use aspen_core::access::{Policy, Tenant};
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::{Caller, CallerPrincipal, ComponentRef, Name, ShardId, Timestamp};
 use aspen_core::key::{Key, Pattern, escape, unescape};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{CatalogChange, CatalogItem, QuotaLimit, Retention, Schedule};
-use aspen_core::view::Alias;
+use aspen_core::view::{Alias, AliasTarget};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,8 @@ pub struct AliasContent {
     pub history: Vec<String>,
     /// The component that gets a share of the calls, and the share of a hundred.
     pub canary: Option<(String, u8)>,
+    /// The components that tenants deployed, each with its default key scope.
+    pub deployers: BTreeMap<String, Tenant>,
 }
 
 /// A call that the cluster makes by itself.
@@ -136,7 +138,7 @@ impl Functions {
     /// Removes the mentions of components that the cluster had deleted before they were saved.
     pub fn drop_unsaved_components(&mut self) {
         let Functions { components, names, differences, .. } = self;
-        names.retain_mut(|AliasContent { name, history, canary }| {
+        names.retain_mut(|AliasContent { name, history, canary, .. }| {
             let mut is_lost = |hash: &String, effect: &str| {
                 let is_lost = !components.contains(hash);
                 let cause = format!("component {hash} was deleted before it was saved");
@@ -177,10 +179,12 @@ impl Undo {
 impl AliasContent {
     /// Describes an alias.
     pub fn new(name: &Name, alias: &Alias) -> AliasContent {
+        let deployer = |it: &AliasTarget| Some((it.component.to_string(), *it.deployer.clone()?));
         AliasContent {
             name: name.to_string(),
             history: alias.history.iter().map(|target| target.component.to_string()).collect(),
-            canary: alias.canary.map(|it| (it.pointed.component.to_string(), it.percent)),
+            canary: alias.canary.as_ref().map(|it| (it.pointed.component.to_string(), it.percent)),
+            deployers: alias.targets().filter_map(deployer).collect(),
         }
     }
 }
@@ -232,7 +236,7 @@ mod tests {
 
     fn alias(history: &[&str]) -> AliasContent {
         let history = history.iter().map(ToString::to_string).collect();
-        AliasContent { name: "bank".into(), history, canary: None }
+        AliasContent { name: "bank".into(), history, canary: None, deployers: BTreeMap::new() }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use aspen_core::change::Image;
 use aspen_core::defect::{Defect, is_planted};
-use aspen_core::ids::{LeaseId, Revision, ShardId, Timestamp};
+use aspen_core::ids::{LeaseId, Owner, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::RestoredPart;
@@ -307,8 +307,13 @@ impl Reader {
     fn lease(&self, shard: ShardId, key: &Key, lease: LeaseId) -> LeaseEntry {
         let ended = self.ends.get(key).map(|end| end.since(self.moment.time));
         let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
-        let ended =
-            LeaseEntry { lease, ttl_ms: left_ms, left_ms, is_private: lease.shard().is_none() };
+        let ended = LeaseEntry {
+            lease,
+            ttl_ms: left_ms,
+            left_ms,
+            is_private: lease.shard().is_none(),
+            owner: Owner::ADMIN,
+        };
         self.leases.get(&(shard, lease)).copied().unwrap_or(ended)
     }
 
@@ -330,8 +335,8 @@ impl Reader {
 /// Returns a lease for the new cluster. Clients need time to find the cluster: what they keep alive runs its whole time
 /// again.
 fn image(lease: &LeaseEntry) -> LeaseImage {
-    let LeaseEntry { lease, ttl_ms, left_ms, is_private } = *lease;
+    let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };
     let left_ms = if is_planted(Defect::EndLeases) { 0 } else { left_ms };
-    LeaseImage { lease, ttl_ms, due: RestoredPart::DUE.after(left_ms), is_private }
+    LeaseImage { lease, ttl_ms, due: RestoredPart::DUE.after(left_ms), is_private, owner }
 }

@@ -12,7 +12,7 @@
 use std::io::{BufReader, Read, Write};
 use std::path::PathBuf;
 
-use aspen_core::ids::{LeaseId, Revision, Timestamp, Version};
+use aspen_core::ids::{LeaseId, Owner, Revision, Timestamp, Version};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use aspen_core::state::LeaseImage;
@@ -34,7 +34,7 @@ const PART_BYTES: u64 = 64 << 20;
 pub const RECORD_HEAD: usize = 38;
 
 /// Bytes of a lease.
-pub const LEASE_BYTES: usize = 25;
+pub const LEASE_BYTES: usize = 33;
 
 /// A lease as a backup has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,20 +45,22 @@ pub struct LeaseEntry {
     pub left_ms: u64,
     /// True for the lease behind a time to live.
     pub is_private: bool,
+    pub owner: Owner,
 }
 
 impl LeaseEntry {
     /// Describes a lease as of a moment.
     pub fn new(lease: &LeaseImage, time: Timestamp) -> LeaseEntry {
-        let LeaseImage { lease, ttl_ms, due, is_private } = *lease;
-        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private }
+        let LeaseImage { lease, ttl_ms, due, is_private, owner } = *lease;
+        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner }
     }
 
     /// Returns the lease as the files have it.
     pub fn to_bytes(self) -> Vec<u8> {
-        let LeaseEntry { lease, ttl_ms, left_ms, is_private } = self;
+        let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = self;
         let mut bytes = [lease.get(), ttl_ms, left_ms].map(u64::to_le_bytes).concat();
         bytes.push(u8::from(is_private));
+        bytes.extend(owner.get().to_le_bytes());
         bytes
     }
 
@@ -69,6 +71,7 @@ impl LeaseEntry {
             ttl_ms: number(bytes, 8),
             left_ms: number(bytes, 16),
             is_private: bytes[24] != 0,
+            owner: Owner::new(number(bytes, 25)),
         }
     }
 }

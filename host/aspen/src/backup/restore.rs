@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use aspen_core::access::Policy;
+use aspen_core::ids::Name;
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
@@ -30,6 +31,7 @@ use super::functions;
 use super::hash::RecordsHash;
 use super::make::in_background;
 use super::manifest::Totals;
+use super::manifest::component_hash;
 use super::merge::{Floors, Reader};
 use super::moment::{Moment, find};
 use super::part::RECORD_HEAD;
@@ -150,7 +152,7 @@ impl Restorable {
         let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
         ensure!(found == read.hash, DiffersSnafu);
         functions::restore(&files, &functions, node).await?;
-        finish(&functions.schedules, node, is_paused, floors).await?;
+        finish(&functions, node, is_paused, floors).await?;
         Ok(found)
     }
 }
@@ -178,13 +180,20 @@ fn size_of(part: &RestoredPart) -> Totals {
 
 /// Lets time go on for the leases, and the schedules begin.
 async fn finish(
-    schedules: &[ScheduleContent],
+    functions: &Functions,
     node: &ShardedRaftNode,
     is_paused: bool,
     floors: Floors,
 ) -> Result<(), BackupError> {
+    let mut deployers = vec![];
+    for alias in &functions.names {
+        // The names and the hashes are valid: their components were just uploaded.
+        deployers.extend(alias.deployers.iter().filter_map(|(hash, tenant)| {
+            Some((Name::new(alias.name.as_str()).ok()?, component_hash(hash)?, tenant.clone()))
+        }));
+    }
     for shard in node.router().all() {
-        let schedules = schedules.iter().filter_map(ScheduleContent::schedule);
+        let schedules = functions.schedules.iter().filter_map(ScheduleContent::schedule);
         let schedules = schedules.map(|(name, schedule)| (name, schedule.with_pause(is_paused)));
         let is_here = |key: &Key| node.router().shard(key.as_bytes()) == shard;
         let schedules = schedules.filter(|(_, schedule)| is_here(&schedule.call.key)).collect();
@@ -193,6 +202,7 @@ async fn finish(
             revision,
             last_lease,
             schedules,
+            deployers: deployers.clone(),
             is_last: true,
             ..RestoredPart::default()
         };

@@ -3,6 +3,7 @@
 //! Promises that the text of a ticket goes to standard output alone, so it can be written to a file, and that a change
 //! has taken effect when its command ends. Leaves out the check of requests (`aspen-node`).
 
+mod holdings;
 mod keys;
 mod reports;
 
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aspen_client::{AccessChange, Client, Permission};
-use aspen_core::ids::{Caller, Name, NodeId};
+use aspen_core::ids::{Caller, Name, NodeId, Owner};
 use aspen_core::key::Pattern;
 use aspen_net::limits::TICKET_NODES_MAX;
 use aspen_net::{PeerAddr, PeerId, Secret};
@@ -21,6 +22,7 @@ use aspen_store::folder_of;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use self::holdings::{holdings, owner, release};
 use self::keys::{complete, new_key, rescue, ticket};
 use self::reports::{list, log, usage, who, whole_list};
 use crate::commands::values::{Limit, duration, limit, name};
@@ -30,9 +32,11 @@ use crate::print::{say, tell};
 const ACCESS_HELP: &str = "\
 Permissions:
   call:shop:sell      call this function; it reads and writes for its caller, who needs no permission on keys
+  query:shop:stock    run this function as a query; dry-run:shop:sell allows dry runs and historical queries
   read:orders/*       get, scan and watch these keys, now and in the past (*: all that begin so)
   write:orders/*      set and remove them
-  deploy:shop         upload components under this name, read their logs, schedule calls; what they may touch says `reach`
+  deploy:shop         upload components under this name, read their logs, schedule calls; they touch only the
+                      keys of their deployer, unless `reach` gives the name a key scope
   observe, backup     see the state of nodes; read everything that a backup has
   sign:shop           sign components for this name; while a role has this, the name takes no unsigned component
   join                let one node into the cluster: see `invite`
@@ -46,6 +50,8 @@ Examples:
   aspen access budget 'reports/*' 200                          each node does 200 units a second for these keys
   aspen access invite n4 --ticket n4.ticket                    a ticket for one `aspen node --join`
   aspen access who write:catalog/7                             who may do this?
+  aspen access rotate till-1 --ticket new.ticket               a new key; the old one is valid for a day
+  aspen access holdings                                        sessions, leases and schedules of each principal
   aspen access remove till-1                                   no node serves it when the command ends";
 
 /// `aspen access`
@@ -128,14 +134,30 @@ pub enum AccessCommand {
         #[arg(value_parser = name)]
         principal: Name,
     },
-    /// Let the functions of a name touch these keys alone, whoever calls them.
+    /// Give a principal a new key under the same name; prints its ticket.
+    Rotate(Rotate),
+    /// Print the shared resources that each principal holds, on the shard where it holds most.
+    Holdings,
+    /// End the sessions, read views, schedules and unfinished uploads of a principal.
+    Release {
+        /// The name of the principal, also of a removed one, or the number that `holdings` prints.
+        #[arg(value_parser = owner)]
+        principal: Owner,
+        /// Also end its leases and times to live. This deletes their keys.
+        #[arg(long)]
+        leases: bool,
+    },
+    /// Set the key scope of a name: its functions touch these keys alone, whoever calls them.
+    ///
+    /// Without one, a function may read and write the keys that its deployer could read and write
+    /// when it deployed the component.
     Reach {
         /// The component's name, or the beginning of names: `shop`, `shop-*`.
         names: Pattern,
         /// The keys that the functions may read and write.
         #[arg(required_unless_present = "everything")]
         keys: Vec<Pattern>,
-        /// Let them touch every key again.
+        /// Remove the key scope, so that the keys of the deployer apply: all keys for an administrator.
         #[arg(long, conflicts_with = "keys")]
         everything: bool,
     },
@@ -176,6 +198,26 @@ pub enum AccessCommand {
         /// The node's folder.
         data: PathBuf,
     },
+}
+
+/// `aspen access rotate`
+#[derive(Debug, Args)]
+pub struct Rotate {
+    /// The name of the principal.
+    #[arg(value_parser = name)]
+    pub principal: Name,
+    /// The time for which the old key stays valid; 0 revokes all earlier keys at once.
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration)]
+    pub overlap: Duration,
+    /// Create no key, but revoke the old key of the last rotation now.
+    #[arg(long, conflicts_with_all = ["overlap", "ticket", "key"])]
+    pub finish: bool,
+    /// Write the ticket to this new file, which only its owner can read, instead of printing it.
+    #[arg(long, value_name = "FILE")]
+    pub ticket: Option<PathBuf>,
+    /// The new public key of a client that keeps its secret, as for `add`.
+    #[arg(long)]
+    pub key: Option<PeerId>,
 }
 
 /// The limits of a principal.
@@ -234,9 +276,7 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
             add(client, principal, secret, ticket.as_deref(), json).await
         }
         AccessCommand::Invite { principal, expires, node_key, ticket } => {
-            let (role, secret) = (joining_role(client, *node_key).await?, Secret::generate());
-            let limits = Limits { expires: Some(Limit(Some(*expires))), budget: None };
-            let principal = set_principal(principal, &[role], &limits, Some(secret.public()));
+            let (principal, secret) = invitation(client, principal, *expires, *node_key).await?;
             add(client, principal, Some(secret), ticket.as_deref(), json).await
         }
         AccessCommand::Change { roles, limits: Limits { expires: None, budget: None }, .. }
@@ -262,6 +302,11 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
             change(client, AccessChange::SetReach { names, keys }).await
         }
         AccessCommand::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
+        AccessCommand::Rotate(options) => rotate(client, options, json).await,
+        AccessCommand::Holdings => holdings(client, json).await,
+        AccessCommand::Release { principal, leases } => {
+            release(client, *principal, *leases, json).await
+        }
         AccessCommand::Who { permission } => who(client, permission, json).await,
         AccessCommand::Usage => usage(client, json).await,
         AccessCommand::Log => log(client, json).await,
@@ -271,6 +316,23 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
             Err(Failure::Usage { message: "this command needs no cluster".into() })
         }
     }
+}
+
+async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), Failure> {
+    let Rotate { principal, overlap, finish, ticket, key } = options;
+    let rotation =
+        |key, overlap_ms| AccessChange::RotateKey { principal: principal.clone(), key, overlap_ms };
+    if *finish {
+        let present = whole_list(client).await?.principals.remove(principal).map(|it| it.key);
+        must_exist("principal", principal, present.is_some())?;
+        let silent = change(client, rotation(present.unwrap_or(Caller::LOCAL), 0)).await?;
+        let text = format!("{principal} has one valid key");
+        return tell(as_json, &text, &json!({ "change": text, "silent": silent }));
+    }
+    let secret = Secret::generate();
+    let public = Caller::new(*key.unwrap_or_else(|| secret.public()).as_bytes());
+    let rotation = rotation(public, u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX));
+    add(client, rotation, key.is_none().then_some(secret), ticket.as_deref(), as_json).await
 }
 
 async fn budget(
@@ -285,6 +347,18 @@ async fn budget(
     } else {
         Ok(())
     }
+}
+
+/// Returns a new principal that may let one node join, and its secret.
+async fn invitation(
+    client: &Client,
+    principal: &Name,
+    expires: Duration,
+    node: Option<PeerId>,
+) -> Result<(AccessChange, Secret), Failure> {
+    let (role, secret) = (joining_role(client, node).await?, Secret::generate());
+    let limits = Limits { expires: Some(Limit(Some(expires))), budget: None };
+    Ok((set_principal(principal, &[role], &limits, Some(secret.public())), secret))
 }
 
 /// Returns a role that may let a node join and nothing else; makes the role if need be.
@@ -356,8 +430,9 @@ async fn add(
         let message = format!("{} is no folder: make it, or name another file", folder.display());
         return Err(Failure::Refused { message });
     }
-    change(client, principal).await?;
+    // First: nothing may fail between the change and the only copy of the secret.
     let info = client.cluster().await?;
+    change(client, principal).await?;
     let nodes = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
     let nodes: Vec<PeerAddr> = nodes.take(TICKET_NODES_MAX).collect();
     let ticket = ticket(info.cluster, nodes, secret)?;

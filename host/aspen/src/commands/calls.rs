@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aspen_client::{At, CallReply, Client, Consistency, Key, Val, stale, wave};
+use aspen_core::access::RunMode;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
@@ -82,7 +83,7 @@ pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
     if *is_dry {
         return dry_run(client, options).await;
     }
-    let (name, args) = parse(client, name, function, args).await?;
+    let (name, args) = parse(client, RunMode::Call, name, function, args).await?;
     let key = key.as_bytes();
     let reply = match across {
         true => client.call_across(&name, function, key, &args).await?,
@@ -96,7 +97,7 @@ pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
 
 async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
     let Call { name, function, args, key, json, .. } = options;
-    let (name, args) = parse(client, name, function, args).await?;
+    let (name, args) = parse(client, RunMode::DryRun, name, function, args).await?;
     let ran = client.dry_run(&name, function, key.as_bytes(), &args).await?;
     if *json {
         let (reply, error) = match &ran.reply {
@@ -118,7 +119,8 @@ async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
 /// Runs a function that only reads.
 pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
     let Query { name, function, args, key, stale: max_age, at, json } = options;
-    let (name, args) = parse(client, name, function, args).await?;
+    let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };
+    let (name, args) = parse(client, mode, name, function, args).await?;
     let consistency = max_age.map_or(Consistency::Linearizable, stale);
     let key = key.as_bytes();
     let reply = match at {
@@ -136,12 +138,13 @@ pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
 /// Returns the component, as a call names it, and the arguments as the types of the function.
 pub async fn parse(
     client: &Client,
+    mode: RunMode,
     name: &str,
     function: &str,
     args: &[String],
 ) -> Result<(String, Vec<Val>), Failure> {
     let component = names::component(client, name).await?.to_string();
-    let manifest = names::describe_to_call(client, &component, function).await?;
+    let manifest = names::describe_to_call(client, mode, &component, function).await?;
     let found = manifest.functions.iter().find(|candidate| candidate.name == *function);
     let Some(signature) = found else {
         let meant = names::meant(function, manifest.functions.iter().map(|f| f.name.as_str()));

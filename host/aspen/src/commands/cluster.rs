@@ -19,6 +19,9 @@ use crate::commands::values::{node_number, shard_number};
 use crate::failure::Failure;
 use crate::print::{say, size, tell};
 
+const FOUNDER_TICKET: &str = "the directory of the bootstrap node has the cluster's first ticket, \
+    which stays valid; if that disk is not safe, revoke the ticket: see \"Keys\" in docs/security.md";
+
 /// `aspen cluster`
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
@@ -118,7 +121,14 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
                 false => client.remove_node(node).await?,
             }
             let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
-            wait(client, *no_wait, is_gone).await?;
+            match wait(client, *no_wait, is_gone).await {
+                // The command ran with the ticket of that very node.
+                Err(failure) if failure.message().contains(&aspen_node::removal_notice(node)) => {}
+                waited => waited?,
+            }
+            if node == NodeId::new(1) {
+                eprintln!("aspen: warning: {FOUNDER_TICKET}");
+            }
             let text = match no_wait {
                 true => format!("node {node} is on its way out"),
                 false => format!("node {node} is no longer a member; its process can be stopped"),

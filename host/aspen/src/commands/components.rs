@@ -182,7 +182,7 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
     let alias = names::history(client, &options.name).await?;
     let history = &alias.history;
     for (at, pointed) in history.iter().enumerate().rev() {
-        let AliasTarget { component, time, caller } = pointed;
+        let AliasTarget { component, time, caller, .. } = pointed;
         let is_now = at + 1 == history.len();
         if options.json {
             say(&json!({

@@ -6,6 +6,7 @@
 use aspen_client::{
     Alias, Client, ComponentHash, ComponentRef, Manifest, Permission, RequestError,
 };
+use aspen_core::access::RunMode;
 use aspen_core::key::Pattern;
 use aspen_core::protocol::ErrorReply;
 
@@ -90,15 +91,16 @@ pub async fn describe(client: &Client, text: &str) -> Result<Manifest, Failure> 
 /// Does as [`describe`] for a call: a refusal names the permission for the function alone.
 pub async fn describe_to_call(
     client: &Client,
+    mode: RunMode,
     component: &str,
     function: &str,
 ) -> Result<Manifest, Failure> {
-    use Permission::Call;
+    use Permission::Run;
     match client.describe(component).await {
         Err(RequestError::Refused {
-            refused: ErrorReply::Denied { needs: Call { component, .. } },
+            refused: ErrorReply::Denied { needs: Run { component, .. } },
         }) => {
-            let needs = Call { component, function: Pattern::of_name(function) };
+            let needs = Run { mode, component, function: Pattern::of_name(function) };
             Err(RequestError::Refused { refused: ErrorReply::Denied { needs } }.into())
         }
         Err(error) => Err(or_meant(client, component, error.into()).await),

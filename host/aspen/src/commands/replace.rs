@@ -66,7 +66,11 @@ async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::erro
             Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => {}
             removed => removed?,
         }
-        client.settle(|info| !info.placement.nodes.contains_key(&node)).await?;
+        match client.settle(|info| !info.placement.nodes.contains_key(&node)).await {
+            // The ticket was that of the replaced node.
+            Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
+            settled => drop(settled?),
+        }
     }
     client.close().await;
     Ok(is_member)

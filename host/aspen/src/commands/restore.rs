@@ -106,7 +106,8 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
             none if none.is_empty() => eprintln!("its ticket may do everything"),
             all => eprintln!(
                 "the access policy is restored, and the new ticket is its administrator; issue new \
-                 credentials (`aspen access add`) for: {all}"
+                 credentials (`aspen access add`) for: {all}; their schedules pause until you have \
+                 done so and run `aspen unpause`"
             ),
         }
         eprintln!(

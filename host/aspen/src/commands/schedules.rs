@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aspen_client::{CallEndKind, Client, FirstRun, Key, LastRun, Name, ScheduledCall, Timestamp};
+use aspen_core::access::RunMode;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
@@ -67,7 +68,7 @@ pub struct Unschedule {
 /// Makes a schedule.
 pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure> {
     let Schedule { name, component, function, args, key, every, after, at, json } = options;
-    let (component, args) = parse(client, component, function, args).await?;
+    let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
     let call = ScheduledCall::new(&component, function, key.as_bytes(), &args);
     let call = call.map_err(|error| Failure::Usage { message: error.to_string() })?;
     let first = match (at, after, every) {

@@ -73,7 +73,7 @@ fn process_function_touches_only_the_keys_in_its_reach() {
     node.ok(&["access", "reach", "ban*", "account/{t}*", "statistics/*"]);
     assert_eq!(open("{t}ada").0, 0);
     let (code, _, errors) = open("ben");
-    let want = "aspen: the function failed: touched account/ben, out of the reach that `aspen access` gives its name";
+    let want = "aspen: the function failed: touched account/ben, outside its key scope: see `aspen access reach --help`";
     assert_eq!((code, &errors[..]), (7, want));
     let transfer =
         ["call", "bank", "transfer", "--key", "account/{t}ada", "{t}ada", "ben", "1", "--across"];

@@ -21,6 +21,7 @@ mod fidelity;
 mod follow;
 mod folder;
 mod functions;
+mod isolation;
 mod javascript;
 mod membership;
 mod metrics;

@@ -46,8 +46,8 @@ fn process_function_knows_the_principal_of_its_caller() {
     let who = write(&node, "who.wasm", wat::parse_str(WHO).unwrap());
     node.does(&format!("upload {who} --name who"));
     assert_eq!(node.does("call who run --key k"), "(none, [])");
-    node.does("access role till call:who");
-    node.does("access role clerk call:who");
+    node.does("access role till call:who query:who");
+    node.does("access role clerk call:who query:who");
     let ada = node.does("access add ada --role till");
     for line in ["call who run --key k", "call who run --key k --across", "query who run --key k"] {
         assert_eq!(with(&ada, line).1, r#"(some("ada"), ["till"])"#, "{line}");

@@ -7,9 +7,9 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Policy, Signature};
-use aspen_core::ids::NodeId;
+use aspen_core::ids::{NodeId, Owner};
 use aspen_core::key::Pattern;
-use aspen_core::protocol::{BudgetUsage, ClientUsage, Request, Response};
+use aspen_core::protocol::{BudgetUsage, ClientUsage, Command, Holdings, Request, Response};
 use aspen_net::PeerAddr;
 
 use crate::arguments::to_name;
@@ -44,6 +44,24 @@ impl Client {
             _ => None,
         };
         self.ask_every_node(&Request::Usage, usage).await
+    }
+
+    /// Returns the shared resources that each owner holds on each shard, in order of shards. Needs
+    /// the permission `admin`.
+    pub async fn holdings(&self) -> Result<Vec<Vec<(Owner, Holdings)>>, RequestError> {
+        let of_shard = async |shard| match self.ask(shard, &Request::Holdings { shard }).await? {
+            Response::Holdings(holdings) => Ok(holdings),
+            _ => ProtocolSnafu.fail(),
+        };
+        self.ask_all_shards(of_shard).await
+    }
+
+    /// Ends the sessions, read views, schedules and unfinished uploads of a principal, one shard
+    /// after the other. With `leases` it also ends the principal's leases and times to live, which
+    /// deletes their keys. Needs the permission `admin`.
+    pub async fn release(&self, owner: Owner, leases: bool) -> Result<(), WriteError> {
+        let command = Command::Release { owner, leases };
+        self.on_each_shard(|shard| self.must_propose(shard, &command)).await.map(drop)
     }
 
     /// Bounds the units of work that each node does in a second for the keys of a prefix; `None` removes the bound. A

@@ -6,11 +6,10 @@
 
 use std::time::Duration;
 
-use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{ClusterInfo, PROTOCOL_VERSION, Request, Response};
-use aspen_net::PeerAddr;
-use snafu::OptionExt;
+use aspen_core::protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, Request, Response};
+use aspen_net::{PeerAddr, PeerId, Secret};
 use tokio::time::sleep;
 
 use crate::client::Client;
@@ -22,8 +21,36 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 impl Client {
     /// Lets the node at `address` in, and returns its id. Shards with too few replicas get one there.
     pub async fn add_node(&self, address: &PeerAddr) -> Result<NodeId, RequestError> {
-        let join = Request::Join { address: address.to_string(), version: PROTOCOL_VERSION };
-        self.change_map(&join).await?.context(ProtocolSnafu)
+        Ok(self.ask_to_join(address, None).await?.0)
+    }
+
+    /// As [`Self::add_node`], for the node itself, which proves that it has its `secret`. The key
+    /// `operator` is an administrator while the node is a member. Also returns the keys that are
+    /// administrators until the cluster has an access list.
+    pub async fn join_node(
+        &self,
+        address: &PeerAddr,
+        secret: &Secret,
+        operator: PeerId,
+    ) -> Result<(NodeId, Vec<PeerId>), RequestError> {
+        let operator = Caller::new(*operator.as_bytes());
+        let message = JoinProof::message(self.cluster_id(), &address.to_string(), operator);
+        let signature = secret.sign(message.as_bytes()).to_vec().into();
+        self.ask_to_join(address, Some(JoinProof { operator, signature })).await
+    }
+
+    async fn ask_to_join(
+        &self,
+        address: &PeerAddr,
+        proof: Option<JoinProof>,
+    ) -> Result<(NodeId, Vec<PeerId>), RequestError> {
+        let join = Request::Join { address: address.to_string(), version: PROTOCOL_VERSION, proof };
+        let Response::Joined { epoch, node, clients } = self.ask(ShardId::SYSTEM, &join).await?
+        else {
+            return ProtocolSnafu.fail();
+        };
+        self.link().must_know(epoch);
+        Ok((node, clients.iter().map(|key| PeerId::from_bytes(*key.as_bytes())).collect()))
     }
 
     /// Moves the replicas of a node to other nodes, as far as others can take them, and then removes the

@@ -2,8 +2,9 @@
 //!
 //! Promises that an answer of no names the narrowest permission that would do.
 
-use crate::access::permission::Permission;
-use crate::ids::{ComponentRef, Name, Timestamp};
+use crate::access::permission::{Permission, RunMode, check_names};
+use crate::access::share::Tenant;
+use crate::ids::{ComponentRef, Name, Owner, Timestamp};
 use crate::key::{Key, KeyRange, Pattern};
 
 /// The permissions of one client.
@@ -87,12 +88,51 @@ impl Grant {
         if self.permissions.iter().any(writes) { Ok(()) } else { self.write_all() }
     }
 
-    /// Fails unless the client may call a function. Only administrators call a component by its hash: the reach of functions
-    /// is given to names.
-    pub fn call(&self, component: &ComponentRef, function: &str) -> Result<(), Permission> {
+    /// Fails unless the client may run a function in this mode.
+    pub fn run(
+        &self,
+        mode: RunMode,
+        component: &ComponentRef,
+        function: &str,
+    ) -> Result<(), Permission> {
         let Some(name) = component.name() else { return self.must(Permission::Admin) };
         let component = Pattern::of_name(name.as_str());
-        self.must(Permission::Call { component, function: Pattern::of_name(function) })
+        let wanted = Permission::Run { mode, component, function: Pattern::of_name(function) };
+        self.must(wanted).map_err(|mut needs| {
+            // No permission can name such a function, and the client could not decode one that did.
+            if let Permission::Run { function, .. } = &mut needs
+                && (function.begin().is_empty() || check_names(function).is_err())
+            {
+                *function = Pattern::all();
+            }
+            needs
+        })
+    }
+
+    /// Returns the client as the deployer of a component, with the keys that it may touch.
+    pub fn deployer(&self, owner: Owner) -> Tenant {
+        let mut tenant = Tenant::from(owner);
+        for permission in &self.permissions {
+            match permission {
+                Permission::Read(keys) => tenant.read.push(keys.clone()),
+                Permission::Backup => tenant.read.push(Pattern::all()),
+                Permission::Write(keys) => tenant.write.push(keys.clone()),
+                _ => {}
+            }
+        }
+        tenant
+    }
+
+    /// Returns true if the text of `keys` is no secret to the client: it may read or write these
+    /// keys, or the text is a prefix of one of its own permissions.
+    pub fn knows(&self, keys: &Pattern) -> bool {
+        self.permissions.iter().any(|held| match held {
+            Permission::Admin | Permission::Backup => true,
+            Permission::Read(own) | Permission::Write(own) => {
+                own.includes(keys) || keys.includes(own)
+            }
+            _ => false,
+        })
     }
 
     /// Fails unless the client may know the functions of a component: those who may call one of them, upload the component,
@@ -100,14 +140,16 @@ impl Grant {
     pub fn describe(&self, component: &ComponentRef) -> Result<(), Permission> {
         let name = component.name().map(|name| Pattern::of_name(name.as_str()));
         let knows = |held: &Permission| match held {
-            Permission::Call { component: names, .. } | Permission::Deploy(names) => {
+            Permission::Run { component: names, .. } | Permission::Deploy(names) => {
                 name.as_ref().is_none_or(|name| names.includes(name))
             }
             other => matches!(other, Permission::Observe | Permission::Backup | Permission::Admin),
         };
         match name {
             _ if self.permissions.iter().any(knows) => Ok(()),
-            Some(component) => Err(Permission::Call { component, function: Pattern::all() }),
+            Some(component) => {
+                Err(Permission::Run { mode: RunMode::Call, component, function: Pattern::all() })
+            }
             None => Err(Permission::Observe),
         }
     }

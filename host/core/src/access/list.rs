@@ -15,8 +15,8 @@ use crate::error_text::debug_is_text;
 use crate::ids::{Caller, Name, NameError, Timestamp};
 use crate::key::Pattern;
 use crate::limits::{
-    ACCESS_EVENT_BYTES_MAX, ACCESS_EVENTS_MAX, PERMISSIONS_MAX, PRINCIPAL_ROLES_MAX,
-    PRINCIPALS_MAX, ROLES_MAX,
+    ACCESS_EVENT_BYTES_MAX, ACCESS_EVENTS_MAX, OWN_ROTATION_MS_MIN, PERMISSIONS_MAX,
+    PRINCIPAL_ROLES_MAX, PRINCIPALS_MAX, ROLES_MAX,
 };
 
 /// The key of the access list in the system group.
@@ -37,6 +37,8 @@ pub struct AccessList {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Principal {
     pub key: Caller,
+    /// The key before the last rotation.
+    pub previous: Option<PreviousKey>,
     /// In order, each once.
     pub roles: Vec<Name>,
     /// The time from which on the key is a stranger's; `None`: never.
@@ -44,6 +46,27 @@ pub struct Principal {
     /// The units of work that the key may ask of each node in a second; `None`: any number. A request is a unit, and so
     /// are 4 KiB in either direction and a million fuel.
     pub budget: Option<u32>,
+}
+
+/// A key that stays valid for a while after a rotation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousKey {
+    pub key: Caller,
+    /// The time from which on the key is refused.
+    pub until: Timestamp,
+}
+
+impl Principal {
+    fn new(key: Caller, roles: Vec<Name>) -> Principal {
+        Principal { key, previous: None, roles, until: None, budget: None }
+    }
+
+    /// Returns the principal's keys, each with the time from which on it is refused.
+    pub fn keys(&self) -> impl Iterator<Item = (Caller, Option<Timestamp>)> {
+        let end = |it: PreviousKey| self.until.map_or(it.until, |until| until.min(it.until));
+        let previous = self.previous.map(|it| (it.key, Some(end(it))));
+        [(self.key, self.until)].into_iter().chain(previous)
+    }
 }
 
 /// A change of the list, as it is remembered.
@@ -77,8 +100,11 @@ pub enum AccessChange {
     },
     /// Removes a principal: its key is a stranger's from then on. One that is gone already is no error.
     RemovePrincipal { principal: Name },
-    /// Lets the functions of these names touch these keys alone; without keys: every key.
+    /// Lets the functions of these names touch these keys alone; without keys: those of their deployer.
     SetReach { names: Pattern, keys: Vec<Pattern> },
+    /// Gives a principal a new key. The present key stays valid for `overlap_ms` milliseconds. If
+    /// `key` is the present key, the overlap is only shortened.
+    RotateKey { principal: Name, key: Caller, overlap_ms: u64 },
 }
 
 /// The reasons for which a change of the access list is refused.
@@ -90,9 +116,16 @@ pub enum AccessError {
     NoPrincipal { principal: Name },
     #[snafu(display("role {role} is held by {principal}"))]
     RoleHeld { role: Name, principal: Name },
-    /// A name is one key for ever, so that nobody gets another's permissions by mistake.
+    #[snafu(display("a budget is at least 1 unit per second"))]
+    ZeroBudget,
     #[snafu(display(
-        "principal {principal} has another key: remove it first, or take another name"
+        "principal {principal} has two valid keys already: end the overlap first with \
+         `aspen access rotate {principal} --finish`"
+    ))]
+    Rotating { principal: Name },
+    /// Only a rotation changes the key of a name, so nobody gets another's permissions by mistake.
+    #[snafu(display(
+        "principal {principal} has another key: use `aspen access rotate`, or take another name"
     ))]
     OtherKey { principal: Name },
     #[snafu(display("that key is principal {principal} already"))]
@@ -122,9 +155,7 @@ impl AccessList {
             _ => Name::new(format!("founder-{number}")),
         };
         let principal = |(number, key): (usize, Caller)| {
-            let principal =
-                Principal { key, roles: vec![admin.clone()], until: None, budget: None };
-            Some((name(number).ok()?, principal))
+            Some((name(number).ok()?, Principal::new(key, vec![admin.clone()])))
         };
         AccessList {
             principals: (1..).zip(keys).filter_map(principal).collect(),
@@ -136,10 +167,11 @@ impl AccessList {
 
     /// Returns the name of the principal with this key.
     pub fn find(&self, key: Caller) -> Option<&Name> {
-        self.principals.iter().find(|(_, principal)| principal.key == key).map(|(name, _)| name)
+        let has = |principal: &Principal| principal.keys().any(|(own, _)| own == key);
+        self.principals.iter().find(|(_, principal)| has(principal)).map(|(name, _)| name)
     }
 
-    /// Returns the keys that the functions of a component with this name may touch; `None`: every key. Of several patterns
+    /// Returns the keys that the functions of a component with this name may touch; `None`: those of its deployer. Of several patterns
     /// that have the name, each adds its keys.
     pub fn reach(&self, name: &Name) -> Option<Vec<Pattern>> {
         let name = Pattern::of_name(name.as_str());
@@ -166,11 +198,16 @@ impl AccessList {
         })
     }
 
-    /// Returns the principals that have a permission at the time `now`, with their keys.
+    /// Returns the principals that have a permission at the time `now`, once for each key.
     pub fn holders(&self, permission: &Permission, now: Timestamp) -> Vec<(&Name, Caller)> {
-        let has = |grant: Grant| !grant.is_over(now) && grant.allows(permission);
-        let holders = self.principals.iter().filter(|(_, principal)| has(self.grant(principal)));
-        holders.map(|(name, principal)| (name, principal.key)).collect()
+        let mut holders = vec![];
+        for (name, principal) in &self.principals {
+            if self.grant(principal).allows(permission) {
+                let valid = principal.keys().filter(|(_, until)| until.is_none_or(|end| now < end));
+                holders.extend(valid.map(|(key, _)| (name, key)));
+            }
+        }
+        holders
     }
 
     /// Returns true if `next` may forbid something that this list allows.
@@ -221,7 +258,9 @@ impl AccessList {
         let stays = |after: &Grant, until| after.is_admin() && after.until == until;
         let is_own =
             before.is_some_and(|before| !after.is_some_and(|after| stays(&after, before.until)));
-        ensure!(!is_own, OwnSnafu);
+        let cuts_own_key = matches!(change, AccessChange::RotateKey { principal, key, overlap_ms }
+            if self.find(by) == Some(principal) && *key != by && *overlap_ms < OWN_ROTATION_MS_MIN);
+        ensure!(!is_own && !cuts_own_key, OwnSnafu);
         let by = self.find(by).map_or_else(|| by.to_string(), Name::to_string);
         let mut what = change.to_string();
         what.truncate(what.floor_char_boundary(ACCESS_EVENT_BYTES_MAX));
@@ -250,7 +289,7 @@ impl AccessList {
             }
             AccessChange::SetPrincipal { principal, key, roles, lasts_ms, budget } => {
                 let key = self.key_of(principal, *key)?;
-                let new = Principal { key, roles: vec![], until: None, budget: None };
+                let new = Principal::new(key, vec![]);
                 let mut next = self.principals.get(principal).cloned().unwrap_or(new);
                 if !roles.is_empty() {
                     next.roles = BTreeSet::from_iter(roles.clone()).into_iter().collect();
@@ -259,6 +298,7 @@ impl AccessList {
                     next.until = lasts_ms.map(|lasts_ms| now.after(lasts_ms));
                 }
                 next.budget = budget.unwrap_or(next.budget);
+                ensure!(next.budget != Some(0), ZeroBudgetSnafu);
                 let unknown = next.roles.iter().find(|role| !self.roles.contains_key(*role));
                 if let Some(role) = unknown {
                     return NoRoleSnafu { role: role.clone() }.fail();
@@ -276,7 +316,35 @@ impl AccessList {
             AccessChange::RemovePrincipal { principal } => {
                 self.principals.remove(principal);
             }
+            AccessChange::RotateKey { principal, key, overlap_ms } => {
+                self.rotate(principal, *key, now, now.after(*overlap_ms))?;
+            }
         }
+        Ok(())
+    }
+
+    fn rotate(
+        &mut self,
+        principal: &Name,
+        key: Caller,
+        now: Timestamp,
+        until: Timestamp,
+    ) -> Result<(), AccessError> {
+        ensure!(key != Caller::LOCAL, BadKeySnafu);
+        let holder = self.find(key).cloned();
+        let held = self.principals.get_mut(principal);
+        let held = held.with_context(|| NoPrincipalSnafu { principal: principal.clone() })?;
+        let previous = if held.key == key {
+            held.previous.map(|it| PreviousKey { until: it.until.min(until), ..it })
+        } else if let Some(principal) = holder {
+            return KnownKeySnafu { principal }.fail();
+        } else {
+            // Without an overlap the caller wants every earlier key gone.
+            let has_two = until > now && held.previous.is_some_and(|it| it.until > now);
+            ensure!(!has_two, RotatingSnafu { principal: principal.clone() });
+            Some(PreviousKey { key: held.key, until })
+        };
+        (held.key, held.previous) = (key, previous.filter(|it| it.until > now));
         Ok(())
     }
 
@@ -339,11 +407,14 @@ impl fmt::Display for AccessChange {
                 }
                 key.map_or(Ok(()), |key| write!(f, ", key {key}"))
             }
+            AccessChange::RotateKey { principal, key, overlap_ms } => {
+                write!(f, "principal {principal} has key {key}, overlap {overlap_ms} ms")
+            }
             AccessChange::RemovePrincipal { principal } => {
                 write!(f, "principal {principal} removed")
             }
             AccessChange::SetReach { names, keys } if keys.is_empty() => {
-                write!(f, "functions of {names} may touch every key")
+                write!(f, "functions of {names} may touch what their deployer may touch")
             }
             AccessChange::SetReach { names, keys } => {
                 write!(f, "functions of {names} may touch {}", spaced(keys))

@@ -26,14 +26,38 @@ pub enum Permission {
     Read(Pattern),
     /// `write:KEYS`: set and remove keys, with a time to live or a lease.
     Write(Pattern),
-    /// `call:COMPONENT:FUNCTION`: call and query functions by the component's name. The functions read and write for
-    /// their caller: the caller needs no permission on keys. To call a component by its hash takes `admin`, for the
-    /// reach of functions is given to names.
-    Call { component: Pattern, function: Pattern },
+    /// `call:COMPONENT:FUNCTION`, and the same with `query` or `dry-run`: run functions by the
+    /// component's name. The functions read and write for their caller, who needs no permission on
+    /// keys. Running a component by its hash takes `admin`, because key scopes belong to names.
+    Run { mode: RunMode, component: Pattern, function: Pattern },
     /// `deploy:NAMES`: upload components under these names, read their logs, and make schedules with these names.
     Deploy(Pattern),
     /// `sign:NAMES`: sign components for these names. While a role has this permission, the names take no unsigned component.
     Sign(Pattern),
+}
+
+/// A way to run a function. None includes another: a function that counts failed attempts relies
+/// on its writes, and only a call commits them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RunMode {
+    /// `call`: the writes commit.
+    Call,
+    /// `query`: on the present state; a function that writes is refused.
+    Query,
+    /// `dry-run`: the writes are discarded, or the state is historical.
+    DryRun,
+}
+
+impl RunMode {
+    const ALL: [RunMode; 3] = [RunMode::Call, RunMode::Query, RunMode::DryRun];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            RunMode::Call => "call",
+            RunMode::Query => "query",
+            RunMode::DryRun => "dry-run",
+        }
+    }
 }
 
 /// The reasons for which a text is no [`Permission`].
@@ -41,7 +65,8 @@ pub enum Permission {
 pub enum PermissionError {
     #[snafu(display(
         "{text} is no permission: those are admin, observe, join, backup, read:KEYS, write:KEYS, \
-         call:COMPONENT:FUNCTION, deploy:NAMES and sign:NAMES, such as read:orders/* or call:shop:sell"
+         call:COMPONENT:FUNCTION (or query, dry-run), deploy:NAMES and sign:NAMES, \
+         such as read:orders/* or call:shop:sell"
     ))]
     Unknown { text: String },
     #[snafu(display("{source}"))]
@@ -75,9 +100,9 @@ impl Permission {
             (Permission::Write(held), Permission::Write(wanted)) => held.includes(wanted),
             (Permission::Deploy(held), Permission::Deploy(wanted)) => held.includes(wanted),
             (
-                Permission::Call { component, function },
-                Permission::Call { component: other, function: wanted },
-            ) => component.includes(other) && function.includes(wanted),
+                Permission::Run { mode, component, function },
+                Permission::Run { mode: asked, component: other, function: wanted },
+            ) => mode == asked && component.includes(other) && function.includes(wanted),
             _ => self == other,
         }
     }
@@ -108,6 +133,13 @@ impl FromStr for Permission {
             None => (text, None),
         };
         let pattern = || rest.map_or(Ok(Pattern::all()), read);
+        if let Some(mode) = RunMode::ALL.into_iter().find(|mode| mode.as_str() == kind) {
+            // A name has no colon.
+            let rest = rest.unwrap_or("*");
+            let (component, function) = rest.split_once(':').unwrap_or((rest, "*"));
+            let (component, function) = (read_names(component)?, read_names(function)?);
+            return Ok(Permission::Run { mode, component, function });
+        }
         Ok(match (kind, rest) {
             ("admin", None) => Permission::Admin,
             ("observe", None) => Permission::Observe,
@@ -117,17 +149,6 @@ impl FromStr for Permission {
             ("read", _) => Permission::Read(pattern()?),
             ("write", _) => Permission::Write(pattern()?),
             ("deploy", _) => Permission::Deploy(rest.map_or(Ok(Pattern::all()), read_names)?),
-            ("call", None) => {
-                Permission::Call { component: Pattern::all(), function: Pattern::all() }
-            }
-            // A name has no colon.
-            ("call", Some(rest)) => match rest.split_once(':') {
-                Some((component, function)) => Permission::Call {
-                    component: read_names(component)?,
-                    function: read_names(function)?,
-                },
-                None => Permission::Call { component: read_names(rest)?, function: Pattern::all() },
-            },
             _ => return UnknownSnafu { text }.fail(),
         })
     }
@@ -144,11 +165,11 @@ impl fmt::Display for Permission {
             Permission::Read(keys) => ("read", keys),
             Permission::Write(keys) => ("write", keys),
             Permission::Deploy(names) => ("deploy", names),
-            Permission::Call { component, .. } => ("call", component),
+            Permission::Run { mode, component, .. } => (mode.as_str(), component),
         };
         f.write_str(kind)?;
         match self {
-            Permission::Call { function, .. } if !function.is_all() => {
+            Permission::Run { function, .. } if !function.is_all() => {
                 write!(f, ":{about}:{function}")
             }
             _ if about.is_all() => Ok(()),

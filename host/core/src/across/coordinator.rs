@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use crate::across::split::Split;
 use crate::codec::{decode, encode};
-use crate::ids::{ShardId, Timestamp, TxnId};
+use crate::ids::{Owner, ShardId, Timestamp, TxnId};
 use crate::limits::RESULTS_BYTES_MAX;
 use crate::protocol::Outcome;
 use crate::refusal::Refusal;
@@ -75,6 +75,7 @@ pub enum CoordinatorReply {
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     txn: TxnId,
+    owner: Owner,
     split: Split,
     answer: Option<CommitReply>,
     answers: BTreeMap<ShardId, Option<Bytes>>,
@@ -98,15 +99,20 @@ impl Coordinator {
     /// `answer` is for the client of a committed attempt; `None`: the results of its operations.
     pub fn new(txn: TxnId, split: Split, answer: Option<CommitReply>) -> Self {
         assert!(split.parts.contains_key(&txn.coordinator), "the coordinator takes part");
-        let (answers, time, unfinished) = Default::default();
-        Self { txn, split, answer, answers, time, phase: Phase::Preparing, unfinished }
+        let (owner, answers, time, unfinished) = Default::default();
+        Self { txn, owner, split, answer, answers, time, phase: Phase::Preparing, unfinished }
+    }
+
+    /// Lets the prepares count for the share of `owner`, instead of an administrator's.
+    pub fn owned_by(self, owner: Owner) -> Self {
+        Self { owner, ..self }
     }
 
     /// Returns the first actions.
     pub fn begin(&self) -> Vec<Action> {
         let txn = self.txn;
         let prepare = |(shard, part): (&ShardId, &Transact)| {
-            Action::Prepare(*shard, Prepare { txn, part: part.clone() })
+            Action::Prepare(*shard, Prepare { txn, part: part.clone(), owner: self.owner })
         };
         self.split.parts.iter().map(prepare).collect()
     }

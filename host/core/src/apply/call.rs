@@ -56,7 +56,7 @@ pub fn run<S: State>(
     if let Some(refusal) = quotas::check(state, context, writes.iter())? {
         return Ok(refusal.into());
     }
-    let mut writer = Writer::begin(state);
+    let mut writer = Writer::begin(state).owned_by(context.owner);
     for write in &writes {
         writer.write(write)?;
     }

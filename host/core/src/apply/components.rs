@@ -13,34 +13,55 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::access::{Tenant, is_within_share};
 use crate::apply::context::Context;
 use crate::function::Functions;
-use crate::ids::{ComponentHash, Name};
-use crate::limits::{ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX};
+use crate::ids::{ComponentHash, Name, Owner};
+use crate::limits::{
+    ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX, LARGE_COMPONENTS_MAX,
+};
 use crate::protocol::{Outcome, Upload};
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, Resource};
 use crate::state::{CatalogItem, State};
 use crate::view::{Alias, AliasTarget, Canary, HostError};
+
+/// An entry that gives a name a component.
+pub struct Deploy<'a> {
+    pub context: &'a Context,
+    /// The deployer; `None` for an administrator.
+    pub tenant: Option<&'a Tenant>,
+}
+
+impl Deploy<'_> {
+    /// Returns the new target of an alias. An administrator who returns to one of the alias's own
+    /// components keeps its deployer: a rollback must not give a tenant's code every key.
+    fn target(&self, before: Option<&Alias>, component: ComponentHash) -> AliasTarget {
+        let earlier = || before?.targets().filter(|it| it.component == component).last();
+        let deployer = self.tenant.cloned().map(Box::new).or_else(|| earlier()?.deployer.clone());
+        let Context { time, caller, .. } = *self.context;
+        AliasTarget { component, time, caller, deployer }
+    }
+}
 
 /// Stores a component and points an alias to it.
 pub fn upload<S: State>(
     state: &mut S,
     functions: &dyn Functions,
-    context: &Context,
+    deploy: &Deploy<'_>,
     upload: &Upload,
 ) -> Result<Outcome, HostError> {
     let Upload { name, bytes } = upload;
     if bytes.len() > COMPONENT_BYTES_MAX {
         return Ok(Outcome::Refused(Refusal::ComponentTooLarge { bytes: bytes.len() as u64 }));
     }
-    store(state, functions, context, name, bytes)
+    store(state, functions, deploy, name, bytes)
 }
 
 /// Stores a component of either class and points an alias to it.
 pub fn store<S: State>(
     state: &mut S,
     functions: &dyn Functions,
-    context: &Context,
+    deploy: &Deploy<'_>,
     name: &Name,
     bytes: &Bytes,
 ) -> Result<Outcome, HostError> {
@@ -48,6 +69,9 @@ pub fn store<S: State>(
         return Ok(Outcome::Refused(Refusal::TooManyNames));
     }
     let component = ComponentHash::of(bytes);
+    if let Some(refusal) = check_share(state, deploy, name, component, Some(bytes.len()))? {
+        return Ok(Outcome::Refused(refusal));
+    }
     if !state.has_component(&component)? {
         let mut header = state.header();
         if header.components as usize >= COMPONENTS_MAX {
@@ -58,7 +82,7 @@ pub fn store<S: State>(
         state.set_header(header);
         state.set_component(&component, bytes)?;
     }
-    set(state, context, name, component)?;
+    set(state, deploy, name, component)?;
     functions.prepare(&component, bytes);
     Ok(Outcome::Uploaded { component })
 }
@@ -66,7 +90,7 @@ pub fn store<S: State>(
 /// Points an alias to a stored component.
 pub fn point<S: State>(
     state: &mut S,
-    context: &Context,
+    deploy: &Deploy<'_>,
     name: &Name,
     component: ComponentHash,
 ) -> Result<Outcome, HostError> {
@@ -76,14 +100,17 @@ pub fn point<S: State>(
     if !has_room(state, name)? {
         return Ok(Outcome::Refused(Refusal::TooManyNames));
     }
-    set(state, context, name, component)?;
+    if let Some(refusal) = check_share(state, deploy, name, component, None)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    set(state, deploy, name, component)?;
     Ok(Outcome::Pointed)
 }
 
 /// Sends a share of an alias's calls to another stored component; `None` ends the share.
 pub fn canary<S: State>(
     state: &mut S,
-    context: &Context,
+    deploy: &Deploy<'_>,
     name: &Name,
     share: Option<&(ComponentHash, u8)>,
 ) -> Result<Outcome, HostError> {
@@ -93,9 +120,10 @@ pub fn canary<S: State>(
         None => None,
         Some((component, _)) if !exists(state, component)? => return unknown,
         Some((component, percent)) => {
-            let Context { time, caller, .. } = *context;
-            let pointed = AliasTarget { component: *component, time, caller };
-            Some(Canary { pointed, percent: *percent })
+            if let Some(refusal) = check_share(state, deploy, name, *component, None)? {
+                return Ok(Outcome::Refused(refusal));
+            }
+            Some(Canary { pointed: deploy.target(Some(&before), *component), percent: *percent })
         }
     };
     let history = before.history.clone();
@@ -126,17 +154,103 @@ fn has_room<S: State>(state: &S, name: &Name) -> Result<bool, HostError> {
     Ok(state.alias(name)?.is_some() || state.aliases()?.len() < ALIASES_MAX)
 }
 
+/// Returns a refusal if a tenant would hold more than its share of names or components. `bytes` is
+/// the size of a component that the entry brings.
+fn check_share<S: State>(
+    state: &S,
+    deploy: &Deploy<'_>,
+    name: &Name,
+    component: ComponentHash,
+    bytes: Option<usize>,
+) -> Result<Option<Refusal>, HostError> {
+    let owner = deploy.context.owner;
+    if owner.is_admin() {
+        return Ok(None);
+    }
+    let over = |resource| Ok(Some(Refusal::OverShare { resource }));
+    let (aliases, header) = (state.aliases()?, state.header());
+    let names = aliases.iter().filter(|(_, alias)| alias.now().owner() == owner).count();
+    if state.alias(name)?.is_none()
+        && !is_within_share(owner, names + 1, aliases.len() + 1, ALIASES_MAX)
+    {
+        return over(Resource::Names);
+    }
+    let targets = aliases.iter().flat_map(|(_, alias)| alias.targets());
+    let mut own: BTreeSet<_> =
+        targets.filter(|it| it.owner() == owner).map(|it| it.component).collect();
+    if !own.insert(component) {
+        return Ok(None);
+    }
+    // A stored component takes no capacity, but the tenant keeps it from being removed.
+    let is_new = !state.has_component(&component)?;
+    let total = |stored: u64| if is_new { stored as usize + 1 } else { 0 };
+    if !is_within_share(owner, own.len(), total(header.components), COMPONENTS_MAX) {
+        return over(Resource::Components);
+    }
+    let is_large = |hash: &ComponentHash| match bytes.filter(|_| *hash == component) {
+        Some(bytes) => Ok(bytes > COMPONENT_BYTES_MAX),
+        None => is_stored_large(state, hash),
+    };
+    if is_large(&component)? {
+        let large = own.iter().map(|hash| is_large(hash).map(usize::from)).sum::<Result<_, _>>()?;
+        if !is_within_share(owner, large, total(header.large_components), LARGE_COMPONENTS_MAX) {
+            return over(Resource::LargeComponents);
+        }
+    }
+    Ok(None)
+}
+
+fn is_stored_large<S: State>(state: &S, component: &ComponentHash) -> Result<bool, HostError> {
+    Ok(state.component(component)?.is_some_and(|bytes| bytes.len() > COMPONENT_BYTES_MAX))
+}
+
+/// Forgets the oldest large component that a tenant deployed under `name`, unless it is the present
+/// one. Returns false if there is none. Without this, a few deployments would use up the share.
+pub fn forget_oldest_large<S: State>(
+    state: &mut S,
+    owner: Owner,
+    name: &Name,
+) -> Result<bool, HostError> {
+    let Some(before) = state.alias(name)? else { return Ok(false) };
+    for old in before.history.iter().filter(|it| it.component != before.now().component) {
+        if old.owner() == owner && is_stored_large(state, &old.component)? {
+            let mut alias = Alias::clone(&before);
+            alias.history.retain(|target| target.component != old.component);
+            return replace(state, name, Some(&before), alias).map(|()| true);
+        }
+    }
+    Ok(false)
+}
+
+/// Records the deployer of a restored component.
+pub fn restore_deployer<S: State>(
+    state: &mut S,
+    (name, component, tenant): &(Name, ComponentHash, Tenant),
+) -> Result<(), HostError> {
+    let Some(before) = state.alias(name)? else { return Ok(()) };
+    let mut alias = Alias::clone(&before);
+    let canary = alias.canary.iter_mut().map(|canary| &mut canary.pointed);
+    for target in alias.history.iter_mut().chain(canary).filter(|it| it.component == *component) {
+        target.deployer = Some(Box::new(tenant.clone()));
+    }
+    replace(state, name, Some(&before), alias)
+}
+
 /// Points an alias to a component and ends its canary.
 fn set<S: State>(
     state: &mut S,
-    context: &Context,
+    deploy: &Deploy<'_>,
     name: &Name,
     component: ComponentHash,
 ) -> Result<(), HostError> {
     let before = state.alias(name)?;
     let mut history = before.as_ref().map_or(vec![], |alias| alias.history.clone());
-    if history.last().is_none_or(|now| now.component != component) {
-        history.push(AliasTarget { component, time: context.time, caller: context.caller });
+    let target = deploy.target(before.as_deref(), component);
+    if history
+        .last()
+        .is_none_or(|now| now.component != component || now.deployer != target.deployer)
+    {
+        history.push(target);
         history.drain(..history.len().saturating_sub(ALIAS_HISTORY_MAX));
     }
     replace(state, name, before.as_deref(), Alias { history, canary: None })

@@ -1,6 +1,6 @@
 //! [`Context`]: the place and the time at which an entry runs.
 
-use crate::ids::{Caller, ProfileId, ShardId, Timestamp};
+use crate::ids::{Caller, Owner, ProfileId, ShardId, Timestamp};
 use crate::key::Key;
 use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
@@ -18,6 +18,8 @@ pub struct Context {
     pub seed: u64,
     /// The client that sent the request.
     pub caller: Caller,
+    /// The owner of the resources that the entry takes.
+    pub owner: Owner,
     /// The settings with which functions run.
     pub profile: ProfileId,
 }

@@ -18,7 +18,7 @@ use crate::ids::{Revision, ShardId, Timestamp, TxnId};
 use crate::protocol::Outcome;
 use crate::refusal::Refusal;
 use crate::state::State;
-use crate::transaction::{Operation, Transact};
+use crate::transaction::Operation;
 use crate::two_phase::{
     Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Locks, PendingPrepare,
 };
@@ -59,7 +59,7 @@ pub fn decide<S: State>(
     state.resident_mut().locks.decide(*txn, decided);
     let prepared = release(state, txn).expect("the locks have the prepare: see above");
     let commit = Commit { shard: context.shard, txn: *txn, branch, time };
-    let outcome = write(state, &commit, &prepared.part, |revision| {
+    let outcome = write(state, &commit, &prepared, |revision| {
         encode(&match answer {
             CommitReply::Results(results) => {
                 let results = results.clone();
@@ -82,7 +82,8 @@ pub fn decide<S: State>(
 /// function's reads are true at one moment.
 fn is_another_meant(view: &impl View, ran: &FunctionRun) -> Result<bool, HostError> {
     let is_skipped = is_planted(Defect::OldComponent);
-    Ok(!is_skipped && resolve(view, &ran.named, &ran.key)? != Some(ran.component))
+    let meant = resolve(view, &ran.named, &ran.key)?.map(|resolved| resolved.component);
+    Ok(!is_skipped && meant != Some(ran.component))
 }
 
 /// Aborts an attempt without a decision here: unlocks it, and remembers the abort for as long as
@@ -112,7 +113,7 @@ pub fn finish<S: State>(
         (Some(prepared), Some(branch)) => {
             let time = time.filter(|_| !is_planted(Defect::OwnTimes)).unwrap_or(context.time);
             let commit = Commit { shard: context.shard, txn: *txn, branch: *branch, time };
-            let outcome = write(state, &commit, &prepared.part, |_| encode(&Outcome::Finished))?;
+            let outcome = write(state, &commit, &prepared, |_| encode(&Outcome::Finished))?;
             Effect::Done { outcome, called: None }
         }
         _ => Outcome::Finished.into(),
@@ -147,15 +148,16 @@ struct Commit {
 fn write<S: State>(
     state: &mut S,
     commit: &Commit,
-    part: &Transact,
+    prepared: &PendingPrepare,
     outcome: impl FnOnce(Revision) -> Bytes,
 ) -> Result<Bytes, HostError> {
     let Commit { shard, txn, branch, time } = *commit;
+    let PendingPrepare { part, owner, .. } = prepared;
     let operations = match branch {
         Branch::Then => &part.then[..],
         Branch::Otherwise => part.otherwise.as_deref().unwrap_or_default(),
     };
-    let mut writer = Writer::begin(state).committed_at(time);
+    let mut writer = Writer::begin(state).committed_at(time).owned_by(*owner);
     for operation in operations {
         if let Operation::Write(write) = operation {
             writer.write(write)?;

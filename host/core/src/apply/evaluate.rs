@@ -3,6 +3,9 @@
 //! Both `call.rs`, for an entry, and `query.rs` use this code, so a query gives the result that the entry
 //! would have. A function that meets a locked key is refused.
 
+use std::sync::Arc;
+
+use crate::access::Tenant;
 use crate::apply::context::Context;
 use crate::apply::guard::GuardedView;
 use crate::apply::scope::call_in_scope;
@@ -11,7 +14,7 @@ use crate::ids::{ComponentHash, ComponentRef, Revision};
 use crate::key::Key;
 use crate::refusal::Refusal;
 use crate::two_phase::Locks;
-use crate::view::{HostError, View};
+use crate::view::{Alias, HostError, View};
 
 /// Runs the function and changes nothing. `revision` is the revision of its writes. Returns the
 /// component that ran, and the result of the call.
@@ -23,10 +26,11 @@ pub(crate) fn evaluate(
     revision: Revision,
     call: &Call,
 ) -> Result<Result<(ComponentHash, CallResult), Refusal>, HostError> {
-    let Some(component) = resolve(view, &call.component, &call.key)? else {
+    let Some(resolved) = resolve(view, &call.component, &call.key)? else {
         return Ok(Err(Refusal::ComponentUnknown));
     };
-    let Context { shard, router, time, seed, caller, profile } = *context;
+    let (component, deployer) = (resolved.component, resolved.deployer(call));
+    let Context { shard, router, time, seed, caller, profile, .. } = *context;
     let (function, args) = (&*call.function, &call.args);
     let input = CallInput {
         component,
@@ -42,15 +46,29 @@ pub(crate) fn evaluate(
         profile,
     };
     if locks.is_free() {
-        let called = call_in_scope(functions, view, &input, call)?;
+        let called = call_in_scope(functions, view, &input, call, deployer)?;
         return Ok(Ok((component, called)));
     }
     let view = GuardedView::new(view, locks);
-    let called = call_in_scope(functions, &view, &input, call)?;
+    let called = call_in_scope(functions, &view, &input, call, deployer)?;
     Ok(match view.met(&called.writes) {
         Some(by) => Err(Refusal::Locked { by }),
         None => Ok((component, called)),
     })
+}
+
+/// The component that a call means.
+#[derive(Clone, Debug)]
+pub struct Resolved {
+    pub component: ComponentHash,
+    alias: Option<Arc<Alias>>,
+}
+
+impl Resolved {
+    /// Returns the tenant that deployed the component for `call`, if a tenant did.
+    pub fn deployer(&self, call: &Call) -> Option<&Tenant> {
+        self.alias.as_ref()?.target(call.component.name()?, &call.key).deployer.as_deref()
+    }
 }
 
 /// Returns the component that a call with this key means; `None` if it is not stored.
@@ -58,12 +76,17 @@ pub fn resolve(
     view: &dyn View,
     component: &ComponentRef,
     key: &Key,
-) -> Result<Option<ComponentHash>, HostError> {
-    match component {
+) -> Result<Option<Resolved>, HostError> {
+    Ok(match component {
         ComponentRef::Name(name) => {
-            Ok(view.components().alias(name)?.map(|alias| alias.of(name, key)))
+            let resolved =
+                |alias: Arc<Alias>| Resolved { component: alias.of(name, key), alias: Some(alias) };
+            view.components().alias(name)?.map(resolved)
         }
         // One that was removed may still be compiled here, and not elsewhere.
-        ComponentRef::Hash(hash) => Ok(view.components().has_component(hash)?.then_some(*hash)),
-    }
+        ComponentRef::Hash(hash) => {
+            let resolved = Resolved { component: *hash, alias: None };
+            view.components().has_component(hash)?.then_some(resolved)
+        }
+    })
 }

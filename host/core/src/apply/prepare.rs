@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
+use crate::apply::transact::check_grants;
 use crate::apply::{quotas, reads};
 use crate::ids::Version;
 use crate::key::Key;
@@ -24,7 +25,8 @@ pub fn prepare<S: State>(
     context: &Context,
     prepare: &Prepare,
 ) -> Result<Effect, HostError> {
-    let Prepare { txn, part } = prepare;
+    let Prepare { txn, ref part, owner } = *prepare;
+    let txn = &txn;
     let checked = part.check().and_then(|()| context.check_transact(part));
     if let Err(refusal) = checked.and_then(|()| part.check_across()) {
         return Ok(refusal.into());
@@ -45,9 +47,11 @@ pub fn prepare<S: State>(
     if let Some(by) = locks.blocks(part) {
         return Ok(Refusal::Locked { by }.into());
     }
-    let granted = locks.leases() + part.leases();
-    if !locks.has_room_for(part) || !state.resident().leases.has_room_for(granted) {
+    if !locks.admits(owner, part) {
         return Ok(Refusal::TooManyPrepared.into());
+    }
+    if let Err(refusal) = check_grants(state.resident(), owner, part.leases()) {
+        return Ok(refusal.into());
     }
     let prepare_id = state.header().last_prepare_id + 1;
     let effect = vote(state, part, prepare_id)?;
@@ -55,7 +59,8 @@ pub fn prepare<S: State>(
         if let Some(refusal) = quotas::check_prepare(state, context, part)? {
             return Ok(refusal.into());
         }
-        state.resident_mut().locks.prepare(*txn, PendingPrepare { prepare_id, part: part.clone() });
+        let pending = PendingPrepare { prepare_id, part: part.clone(), owner };
+        state.resident_mut().locks.prepare(*txn, pending);
         let mut header = state.header();
         (header.last_prepare_id, header.prepared) = (prepare_id, header.prepared + 1);
         state.set_header(header);

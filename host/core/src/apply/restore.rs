@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::apply::components::restore_deployer;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::digest::DigestBuilder;
@@ -59,6 +60,7 @@ pub fn restore<S: State>(
             resident.schedules.set(name.clone(), schedule.clone());
         }
     }
+    part.deployers.iter().try_for_each(|deployer| restore_deployer(state, deployer))?;
     Ok(Outcome::Restored.into())
 }
 

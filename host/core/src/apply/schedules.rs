@@ -4,16 +4,18 @@
 //! by a transaction across shards did not happen: the schedule stays due. Leaves out the check that the
 //! function exists and takes the arguments: a run that cannot start is counted, with its refusal.
 
+use crate::access::is_within_share;
 use crate::apply::call;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::resolve;
 use crate::defect::{Defect, is_planted};
 use crate::function::Functions;
-use crate::ids::Name;
+use crate::ids::{Name, Owner};
+use crate::limits::SCHEDULES_MAX;
 use crate::protocol::Outcome;
-use crate::refusal::Refusal;
-use crate::state::{CatalogItem, LastRun, NewSchedule, Schedule, State};
+use crate::refusal::{Refusal, Resource};
+use crate::state::{CatalogItem, LastRun, NewSchedule, Schedule, ScheduledRun, State};
 use crate::view::HostError;
 
 /// Adds a schedule, or replaces the one with that name.
@@ -32,10 +34,30 @@ pub fn schedule<S: State>(
     if !state.resident().schedules.has_room_for(&new.name) {
         return Ok(Outcome::Refused(Refusal::TooManySchedules));
     }
+    if !is_in_share(state, context.owner, &new.name) {
+        return Ok(Outcome::Refused(Refusal::OverShare { resource: Resource::Schedules }));
+    }
     let schedule = Schedule::new(new, context.caller, context.time);
     let due = schedule.due;
     replace(state, &new.name, Some(schedule));
     Ok(Outcome::Scheduled { due })
+}
+
+/// Returns true if `owner` may have a schedule of this name.
+fn is_in_share<S: State>(state: &S, owner: Owner, name: &Name) -> bool {
+    let schedules = &state.resident().schedules;
+    let own = || schedules.iter().filter(|(_, schedule)| schedule.owner() == owner).count();
+    owner.is_admin()
+        || schedules.get(name).is_some_and(|replaced| replaced.owner() == owner)
+        || is_within_share(owner, own() + 1, schedules.iter().count() + 1, SCHEDULES_MAX)
+}
+
+/// Removes the schedules of an author.
+pub fn release<S: State>(state: &mut S, owner: Owner) {
+    let owned = state.resident().schedules.iter().filter(|(_, it)| it.owner() == owner);
+    for name in owned.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        replace(state, &name, None);
+    }
 }
 
 /// Removes a schedule.
@@ -67,18 +89,26 @@ pub fn unpause<S: State>(state: &mut S) -> Outcome {
     Outcome::Ticked
 }
 
-/// Runs the schedule that is due first.
-pub fn tick<S: State>(
+/// Runs or pauses a schedule, if it is due and is still the one that the leader looked at.
+pub fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
     context: &Context,
+    run: &ScheduledRun,
 ) -> Result<Effect, HostError> {
-    let due = state.resident().schedules.first_due(context.time);
-    let Some((name, schedule)) = due.map(|(name, due)| (name.clone(), due.clone())) else {
+    let ScheduledRun { name, digest, scope } = run;
+    let is_meant = |it: &&Schedule| it.due <= context.time && it.digest() == *digest;
+    let Some(mut schedule) = state.resident().schedules.get(name).filter(is_meant).cloned() else {
         return Ok(Outcome::Ticked.into());
     };
+    let Some(scope) = scope else {
+        schedule.last = Some(LastRun { time: context.time, ended: Err(Refusal::AuthorRevoked) });
+        replace(state, name, Some(schedule.with_pause(true)));
+        return Ok(Refusal::AuthorRevoked.into());
+    };
+    schedule.call.scope = scope.clone();
     let context = Context { caller: schedule.caller, ..*context };
-    let mut effect = call::run(state, functions, &context, &schedule.call, Some(&name))?;
+    let mut effect = call::run(state, functions, &context, &schedule.call, Some(name))?;
     if effect.is_transient() {
         return Ok(effect);
     }
@@ -95,6 +125,6 @@ pub fn tick<S: State>(
         true => Schedule { every_ms: schedule.every_ms.or(Some(1_000)), ..schedule },
         false => schedule,
     };
-    replace(state, &name, schedule.after_run(LastRun { time: context.time, ended }));
+    replace(state, name, schedule.after_run(LastRun { time: context.time, ended }));
     Ok(effect)
 }

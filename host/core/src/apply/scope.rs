@@ -1,17 +1,19 @@
 //! Enforces the scope of a call: its key scope and the tag rule.
 //!
-//! The scope is part of the log entry, so all replicas agree. A function that reads outside its
+//! The scope comes from the log entry or the alias, so all replicas agree. A function that reads outside its
 //! scope finds nothing there, and the call ends as a fault. Guarantees that such a key is neither
 //! written nor revealed.
 
 use std::cell::RefCell;
 
+use crate::access::Tenant;
 use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use crate::key::{Key, KeyRange, Pattern};
 use crate::placement::{range_tag, tag};
 use crate::view::{Components, HostError, Record, View};
 
-/// Runs the function of `call` within the call's scope.
+/// Runs the function of `call` within the call's scope. If the call has no key scope, the keys of
+/// the component's `deployer` are its scope.
 ///
 /// # Errors
 /// If this machine fails. A violation of the scope is a fault in the result.
@@ -20,15 +22,18 @@ pub fn call_in_scope(
     view: &dyn View,
     input: &CallInput<'_>,
     call: &Call,
+    deployer: Option<&Tenant>,
 ) -> Result<CallResult, HostError> {
-    let keys = call.scope.keys.as_deref();
+    let keys = call.scope.keys.as_deref().or(deployer.map(|it| &it.read[..]));
+    let writable = call.scope.keys.as_deref().or(deployer.map(|it| &it.write[..]));
     let tag = call.scope.single_tag.then(|| tag(call.key.as_bytes()));
     if keys.is_none() && tag.is_none() {
         return functions.call(view, input);
     }
     let scoped = ScopedView { view, keys, tag, violation: RefCell::default() };
     let mut called = functions.call(&scoped, input)?;
-    let written = called.writes.iter().find_map(|write| scoped.key_fault(write.key()));
+    let writes = ScopedView { view, keys: writable, tag, violation: RefCell::default() };
+    let written = called.writes.iter().find_map(|write| writes.key_fault(write.key()));
     if let Some(fault) = scoped.violation.into_inner().or(written) {
         called.end = CallEnd::Faulted(fault);
         (called.writes, called.cause) = (vec![], None);

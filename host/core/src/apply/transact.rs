@@ -4,17 +4,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::access::is_within_share;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::writer::{Writer, operate};
 use crate::apply::{guard, quotas, reads};
 use crate::change::Cause;
 use crate::codec::encode;
-use crate::ids::{Caller, LeaseId, ShardId, Timestamp};
+use crate::defect::{Defect, is_planted};
+use crate::ids::{Caller, LeaseId, Owner, Timestamp};
 use crate::key::Key;
-use crate::limits::RESULTS_BYTES_MAX;
+use crate::limits::{
+    CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, RESULTS_BYTES_MAX,
+};
 use crate::protocol::Outcome;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, Resource};
 use crate::state::{Leases, Resident, State};
 use crate::transaction::{Expiry, Operation, Transact, WriteOp};
 use crate::view::{HostError, View};
@@ -44,15 +48,14 @@ pub fn run<S: State>(
         (false, Some(otherwise)) => otherwise,
         (false, None) => return Ok(Outcome::Conflict { revision, conflicts }.into()),
     };
-    let Resident { leases, locks, .. } = state.resident();
-    let refused = check_leases(leases, context.shard, locks.leases(), operations).err();
+    let refused = check_leases(state.resident(), context, operations).err();
     if let Some(refusal) = refused.or(check_results(state, operations)?) {
         return Ok(refusal.into());
     }
     if let Some(refusal) = quotas::check(state, context, quotas::writes_of(operations))? {
         return Ok(refusal.into());
     }
-    let mut writer = Writer::begin(state);
+    let mut writer = Writer::begin(state).owned_by(context.owner);
     let mut results = Vec::with_capacity(operations.len());
     for operation in operations {
         results.push(operate(&mut writer, context.shard, operation)?);
@@ -65,15 +68,15 @@ pub fn run<S: State>(
     Ok(Effect::Done { outcome, called: None })
 }
 
-/// Refuses if a named lease is of another shard or does not exist when its operation comes, or if leases
-/// or keys do not fit. A lease behind a time to live cannot be named: it ends with its key. `promised`
-/// leases are reserved for prepared transactions.
+/// Refuses if a named lease is of another shard or owner, or does not exist when its operation
+/// comes, or if leases or keys do not fit. A lease behind a time to live cannot be named: it ends
+/// with its key.
 fn check_leases(
-    leases: &Leases,
-    shard: ShardId,
-    promised: usize,
+    resident: &Resident,
+    context: &Context,
     operations: &[Operation],
 ) -> Result<(), Refusal> {
+    let (leases, Context { shard, owner, .. }) = (&resident.leases, *context);
     let (mut revoked, mut granted) = (BTreeSet::new(), 0);
     let mut attached: BTreeMap<LeaseId, usize> = BTreeMap::new();
     for operation in operations {
@@ -100,19 +103,53 @@ fn check_leases(
         if lease.shard().is_some_and(|of| of != shard) {
             return Err(Refusal::LeaseElsewhere { lease });
         }
-        let is_there = leases.get(lease).is_some_and(|image| !image.is_private);
-        if !is_there || revoked.contains(&lease) {
-            return Err(Refusal::LeaseUnknown { lease });
+        let image = leases.get(lease).filter(|it| !it.is_private && !revoked.contains(&lease));
+        let image = image.ok_or(Refusal::LeaseUnknown { lease })?;
+        if !owner.may_use(image.owner) && !is_planted(Defect::OwnerlessLease) {
+            return Err(Refusal::LeaseOfAnother { lease });
         }
         if matches!(operation, Operation::Revoke(_)) {
             revoked.insert(lease);
         }
     }
-    if !leases.has_room_for(granted + promised) {
-        return Err(Refusal::TooManyLeases);
+    check_grants(resident, owner, granted)?;
+    if !owner.is_admin() && !revoked.is_empty() {
+        check_revoked(leases, &revoked, operations)?;
     }
     let full = attached.into_iter().find(|(lease, more)| !leases.has_room_for_keys(*lease, *more));
     full.map_or(Ok(()), |(lease, _)| Err(Refusal::LeaseFull { lease }))
+}
+
+/// Refuses unless `owner` may get `more` leases, besides those reserved for prepared transactions.
+pub fn check_grants(resident: &Resident, owner: Owner, more: usize) -> Result<(), Refusal> {
+    let (held, reserved) = (resident.leases.held(), resident.locks.leases());
+    let own = || held.held(owner) + reserved.held(owner) + more;
+    let total = held.total() + reserved.total() + more;
+    if more == 0 || is_within_share(owner, own(), total, LEASES_MAX) {
+        Ok(())
+    } else if owner.is_admin() {
+        Err(Refusal::TooManyLeases)
+    } else {
+        Err(Refusal::OverShare { resource: Resource::Leases })
+    }
+}
+
+/// Refuses revocations that would hold up the shard, or make a change set so large that the change
+/// log restarts and every watch and backup of the shard loses its position.
+fn check_revoked(
+    leases: &Leases,
+    revoked: &BTreeSet<LeaseId>,
+    operations: &[Operation],
+) -> Result<(), Refusal> {
+    let keys = revoked.iter().flat_map(|lease| leases.keys(*lease)).take(LEASE_KEYS_MAX + 1);
+    let sizes: Vec<usize> = keys.map(|key| key.as_bytes().len()).collect();
+    // A written key may be attached to a revoked lease, and is then removed too.
+    let written =
+        quotas::writes_of(operations).flat_map(|it| [it.bytes(), it.key().as_bytes().len()]);
+    let bytes: usize =
+        written.chain(sizes.iter().copied()).map(|it| it + CHANGE_OVERHEAD_BYTES).sum();
+    let fits = sizes.len() <= LEASE_KEYS_MAX && bytes <= CHANGE_SET_BYTES_MAX;
+    if fits { Ok(()) } else { Err(Refusal::RevokesTooMany) }
 }
 
 /// Refuses if the records of the gets do not fit into an outcome.

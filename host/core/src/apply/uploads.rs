@@ -4,13 +4,15 @@
 //! it ends, with a component or without. Leaves out the check that the component can run: the leader makes
 //! it before it proposes the end.
 
-use crate::apply::components;
+use crate::apply::components::{self, Deploy};
 use crate::apply::context::Context;
 use crate::function::Functions;
-use crate::ids::{ComponentHash, Name, Timestamp};
-use crate::limits::{LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, UPLOAD_PART_BYTES_MAX};
+use crate::ids::{ComponentHash, Name, Owner, Timestamp};
+use crate::limits::{
+    LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, UPLOAD_PART_BYTES_MAX, UPLOADS_MAX,
+};
 use crate::protocol::{Outcome, UploadPart};
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, Resource};
 use crate::state::{State, UploadId, upload_row};
 use crate::view::HostError;
 
@@ -29,8 +31,13 @@ pub fn part<S: State>(
     let staged = uploads.get(&upload);
     let (there, total) = staged.map_or((0, *total), |staged| (staged.bytes, staged.total));
     let is_next = *offset == there && !bytes.is_empty();
-    if staged.is_none() && !uploads.has_room() {
-        return Ok(Outcome::Refused(Refusal::TooManyUploads));
+    if staged.is_none() && !uploads.held().admits(context.owner, 1, UPLOADS_MAX) {
+        let over = Refusal::OverShare { resource: Resource::Uploads };
+        return Ok(Outcome::Refused(if context.owner.is_admin() {
+            Refusal::TooManyUploads
+        } else {
+            over
+        }));
     }
     let after = there + bytes.len() as u64;
     if !is_next || after > total || bytes.len() > UPLOAD_PART_BYTES_MAX {
@@ -41,7 +48,7 @@ pub fn part<S: State>(
     let hash = ComponentHash::of(&row);
     state.set_component(&hash, &row)?;
     let uploads = &mut state.resident_mut().uploads;
-    let there = uploads.add(upload, total, hash, bytes.len() as u64);
+    let there = uploads.add(upload, context.owner, total, hash, bytes.len() as u64);
     uploads.touch(&upload, context.time);
     Ok(Outcome::PartStored { bytes: there })
 }
@@ -51,15 +58,15 @@ pub fn part<S: State>(
 pub fn finish<S: State>(
     state: &mut S,
     functions: &dyn Functions,
-    context: &Context,
+    deploy: &Deploy<'_>,
     name: &Name,
     component: ComponentHash,
 ) -> Result<Outcome, HostError> {
-    let upload = (context.caller, component);
+    let upload = (deploy.context.caller, component);
     let incomplete = Ok(Outcome::Refused(Refusal::UploadIncomplete));
     if components::exists(state, &component)? {
         remove(state, &upload)?;
-        return components::point(state, context, name, component);
+        return components::point(state, deploy, name, component);
     }
     let staged = state.resident().uploads.get(&upload);
     let Some(staged) = staged.filter(|staged| staged.is_whole()).cloned() else {
@@ -75,7 +82,22 @@ pub fn finish<S: State>(
     if state.header().large_components as usize >= LARGE_COMPONENTS_MAX {
         return Ok(Outcome::Refused(Refusal::TooManyComponents));
     }
-    components::store(state, functions, context, name, &whole)
+    let outcome = components::store(state, functions, deploy, name, &whole)?;
+    let is_over = matches!(
+        outcome,
+        Outcome::Refused(Refusal::OverShare { resource: Resource::LargeComponents })
+    );
+    if is_over && components::forget_oldest_large(state, deploy.context.owner, name)? {
+        return components::store(state, functions, deploy, name, &whole);
+    }
+    Ok(outcome)
+}
+
+/// Ends the uploads of an owner.
+pub fn release<S: State>(state: &mut S, owner: Owner) -> Result<(), HostError> {
+    let owned = state.resident().uploads.iter().filter(|(_, staged)| staged.owner == owner);
+    let owned: Vec<UploadId> = owned.map(|(upload, _)| *upload).collect();
+    owned.iter().try_for_each(|upload| remove(state, upload))
 }
 
 /// Ends the uploads that have had no part for too long.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::change::{Cause, ChangeSet, Changes, Image};
 use crate::defect::{Defect, is_planted};
 use crate::digest::DigestBuilder;
-use crate::ids::{LeaseId, Revision, ShardId, Timestamp, Version};
+use crate::ids::{LeaseId, Owner, Revision, ShardId, Timestamp, Version};
 use crate::key::{Key, Value};
 use crate::state::{Header, LeaseImage, State};
 use crate::transaction::{Expiry, Operation, OperationResult, WriteOp};
@@ -24,6 +24,8 @@ pub struct Writer<'a, S: State> {
     now: Timestamp,
     /// The time of the changes.
     committed: Timestamp,
+    /// The owner of the leases that are granted.
+    owner: Owner,
     digest: DigestBuilder,
     changed: bool,
     /// For the change log, unless it is off.
@@ -37,7 +39,23 @@ impl<'a, S: State> Writer<'a, S> {
         let (revision, now) = (header.revision.next(), header.clock);
         let digest = DigestBuilder::after(header.digest);
         let changes = state.resident().change_log.is_on().then(Changes::default);
-        Self { state, header, revision, now, committed: now, digest, changed: false, changes }
+        let owner = Owner::ADMIN;
+        Self {
+            state,
+            header,
+            revision,
+            now,
+            committed: now,
+            owner,
+            digest,
+            changed: false,
+            changes,
+        }
+    }
+
+    /// Lets `owner` hold the leases that are granted.
+    pub fn owned_by(self, owner: Owner) -> Self {
+        Self { owner, ..self }
     }
 
     /// Gives the changes the time of a transaction that was committed on another shard: entry time has reached it.
@@ -180,7 +198,7 @@ impl<'a, S: State> Writer<'a, S> {
         };
         self.digest.number(2).number(lease.get()).number(ttl_ms);
         let due = self.now.after(ttl_ms);
-        let image = LeaseImage { lease, ttl_ms, due, is_private };
+        let image = LeaseImage { lease, ttl_ms, due, is_private, owner: self.owner };
         self.state.resident_mut().leases.grant(image);
         lease
     }

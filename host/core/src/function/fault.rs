@@ -124,7 +124,7 @@ impl fmt::Display for GuestFault {
             Self::ResultTooLarge => write!(f, "result is above {VALS_BYTES_MAX} bytes"),
             Self::Trap => write!(f, "trapped"),
             Self::OutOfReach { keys } => {
-                write!(f, "touched {keys}, out of the reach that `aspen access` gives its name")
+                write!(f, "touched {keys}, outside its key scope: see `aspen access reach --help`")
             }
         }
     }

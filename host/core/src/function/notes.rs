@@ -60,6 +60,7 @@ pub struct CallNotes {
     /// With the request that made the call; a schedule makes calls without one.
     notes: VecDeque<(Option<RequestId>, CallNote)>,
     bytes: usize,
+    bytes_by_caller: BTreeMap<Caller, usize>,
     functions: BTreeMap<(ComponentHash, String), FunctionStatistics>,
 }
 
@@ -81,11 +82,19 @@ impl CallNotes {
             return;
         }
         self.bytes += note.size();
+        *self.bytes_by_caller.entry(note.caller).or_default() += note.size();
         self.notes.push_back((request, note));
-        while self.bytes > CALL_NOTES_BYTES_MAX {
-            let Some((_, oldest)) = self.notes.pop_front() else { return };
-            self.bytes -= oldest.size();
-        }
+        while self.bytes > CALL_NOTES_BYTES_MAX && self.evict().is_some() {}
+    }
+
+    /// Drops the oldest note of the caller with the most bytes, so a flood displaces only itself.
+    fn evict(&mut self) -> Option<()> {
+        let (&caller, held) = self.bytes_by_caller.iter_mut().max_by_key(|(_, held)| **held)?;
+        let oldest = self.notes.iter().position(|(_, note)| note.caller == caller)?;
+        let size = self.notes.remove(oldest)?.1.size();
+        (self.bytes, *held) = (self.bytes - size, *held - size);
+        self.bytes_by_caller.retain(|_, held| *held > 0);
+        Some(())
     }
 
     /// Returns the notes after an entry, the oldest first; with `of` those of one name or

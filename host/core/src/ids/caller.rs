@@ -1,4 +1,4 @@
-//! [`Caller`]: the identity of the client that sent a request.
+//! [`Caller`]: the key of the client that sent a request. [`Owner`]: its principal.
 //!
 //! Leaves out the proof of the identity: the encrypted connection gives it (`aspen-net`).
 
@@ -20,6 +20,49 @@ pub struct CallerPrincipal {
     pub name: Name,
     /// In order, each once.
     pub roles: Vec<Name>,
+}
+
+/// The principal that holds a lease, a session or another shared resource.
+///
+/// It is the SeaHash of the principal's name, so it outlasts key rotation and a restore. Only
+/// administrators choose names, so the hash need not resist forgery.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Owner(u64);
+
+impl Owner {
+    /// All administrators, the nodes, and every client of a cluster without an access list.
+    pub const ADMIN: Owner = Owner(0);
+
+    /// Returns the owner for a principal that is no administrator.
+    pub fn of(principal: &Name) -> Owner {
+        Owner(seahash::hash(principal.as_str().as_bytes()).max(1))
+    }
+
+    /// Wraps a stored number.
+    pub const fn new(number: u64) -> Owner {
+        Owner(number)
+    }
+
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+
+    pub const fn is_admin(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Returns true if this owner may use a resource of `holder`.
+    pub fn may_use(self, holder: Owner) -> bool {
+        self.is_admin() || self == holder
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:#018x}", self.0)
+    }
 }
 
 impl Caller {

@@ -8,14 +8,15 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::access::Tenant;
 use crate::defect::{Defect, is_planted};
 use crate::function::Call;
 use crate::ids::{
-    Caller, ComponentHash, LeaseId, Name, ProfileId, RequestId, Revision, Timestamp, TxnId,
+    Caller, ComponentHash, LeaseId, Name, Owner, ProfileId, RequestId, Revision, Timestamp, TxnId,
 };
 use crate::key::{Key, Pattern};
 use crate::protocol::outcome::Outcome;
-use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule};
+use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule, ScheduledRun};
 use crate::transaction::Transact;
 use crate::two_phase::{Decide, Decision, Finish, Prepare};
 use crate::view::Record;
@@ -30,6 +31,8 @@ pub struct Entry {
     pub seed: u64,
     /// The client that sent the request.
     pub caller: Caller,
+    /// The client's principal; `None` for an administrator or a node.
+    pub tenant: Option<Tenant>,
     /// Makes a repeat of this request harmless. `None` only for commands whose repeat is harmless
     /// by nature.
     pub request: Option<RequestId>,
@@ -90,8 +93,8 @@ pub enum Command {
     Conclude(Box<Outcome>),
     /// Forgets decisions that every shard has applied. Proposed by nodes.
     Forget(Vec<TxnId>),
-    /// Does nothing besides its stamp: everything that is due expires, a new quota counts some keys, and the
-    /// first schedule that is due runs. Proposed by the leader itself.
+    /// Does nothing besides its stamp: everything that is due expires, and a new quota counts some keys.
+    /// Proposed by the leader itself.
     Tick,
     /// Changes the profile of the shard's functions. Proposed by the leader, once every replica
     /// said that it knows the profile.
@@ -107,7 +110,7 @@ pub enum Command {
     },
     /// Changes the bounds of the shard's change log.
     Retain(Retention),
-    /// Does nothing besides its stamp. Unlike `Tick`, it runs no schedule. Proposed by the leader.
+    /// Does nothing besides its stamp. Proposed by the leader.
     Noop,
     /// Adds a part of a backup to a shard that serves nobody yet.
     Restore(Box<RestoredPart>),
@@ -118,8 +121,16 @@ pub enum Command {
         /// The limit of all shards together; `None` removes the quota.
         limit: Option<QuotaLimit>,
     },
-    /// Lets the schedules run that a restore has paused.
+    /// Lets the paused schedules run.
     Unpause,
+    /// Runs or pauses a schedule that is due. Proposed by the leader.
+    RunSchedule(ScheduledRun),
+    /// Ends the sessions, schedules and unfinished uploads of a tenant.
+    Release {
+        owner: Owner,
+        /// Also ends its leases and times to live, which deletes their keys.
+        leases: bool,
+    },
 }
 
 impl Command {
@@ -135,7 +146,15 @@ impl Command {
             Command::Decide(_) | Command::Finish(_) | Command::Noop => false,
             Command::Forget(_) | Command::Conclude(_) => false,
             Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
+            Command::Release { .. } => true,
+            Command::RunSchedule(_) => false,
         }
+    }
+
+    /// True if the command gives a name a component.
+    pub fn deploys(&self) -> bool {
+        use Command::{Canary, FinishUpload, Point, Upload};
+        matches!(self, Upload(_) | FinishUpload { .. } | Point { .. } | Canary { .. })
     }
 
     /// Returns the time that another shard has reached before this command, which is a step of a transaction across
@@ -179,6 +198,8 @@ impl fmt::Display for Command {
             Command::Retain(_) => "change the retention of changes",
             Command::SetQuota { .. } => "set or remove a quota",
             Command::Unpause => "let paused schedules run",
+            Command::RunSchedule(_) => "run a schedule",
+            Command::Release { .. } => "release the resources of a principal",
             Command::Restore(_) => "restore a part of a backup",
         })
     }
@@ -217,6 +238,8 @@ pub struct RestoredPart {
     pub records: Vec<(Key, Record)>,
     /// Of the last part.
     pub schedules: Vec<(Name, Schedule)>,
+    /// Of the last part: the components of names that tenants deployed.
+    pub deployers: Vec<(Name, ComponentHash, Tenant)>,
     /// True: nothing more comes, and time goes on for the leases.
     pub is_last: bool,
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::ids::{
-    Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, ProfileId, Revision, ShardId,
+    Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId, Revision, ShardId,
     Timestamp, ViewId,
 };
 use crate::key::{Key, Pattern};
@@ -47,6 +47,26 @@ pub struct LeaseInfo {
     pub left_ms: u64,
     /// The attached keys, in order.
     pub keys: Vec<Key>,
+    pub owner: Owner,
+}
+
+/// The shared resources that one owner holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holdings {
+    pub sessions: u64,
+    /// Bytes of the outcomes that its sessions keep.
+    pub session_bytes: u64,
+    /// Leases, and keys with a time to live.
+    pub leases: u64,
+    pub schedules: u64,
+    /// Names whose present component it deployed.
+    pub names: u64,
+    /// Unfinished uploads.
+    pub uploads: u64,
+    /// Prepared cross-shard transactions.
+    pub prepares: u64,
+    /// Open read views on the leader.
+    pub views: u64,
 }
 
 /// An alias and its component.
@@ -177,6 +197,8 @@ pub struct ClientUsage {
     pub requests: u64,
     /// Units of work: see [`crate::access::Principal::budget`].
     pub units: u64,
+    /// The open connections of the principal.
+    pub connections: u64,
     /// Requests for which the client lacked a permission.
     pub denied: u64,
     /// Requests that came when the budget was used up.

@@ -96,8 +96,7 @@ pub enum Outcome {
     Decided(Decision),
     /// The decision is applied, now or before.
     Finished,
-    /// The leases that were due have ended, and no schedule was due. Or the entry was no tick and
-    /// had nothing else to do.
+    /// The leases that were due have ended, and the entry had nothing else to do.
     Ticked,
     /// The shard's functions run with this profile from here on.
     ProfileSwitched { profile: ProfileId },
@@ -107,6 +106,8 @@ pub enum Outcome {
     Restored,
     /// The quota has the limit, or is gone.
     QuotaSet,
+    /// The resources of the owner are released.
+    Released,
 }
 
 impl Outcome {
@@ -125,6 +126,13 @@ impl Outcome {
     pub fn is_refusal(bytes: &[u8]) -> bool {
         // The form, then the number of the variant `Refused`; a golden vector pins both.
         bytes.get(1) == Some(&0)
+    }
+
+    /// True if an encoded outcome is a commit or a function's own result, which the host adds no
+    /// keys to. Does not decode the rest.
+    pub fn is_result(encoded: &[u8]) -> bool {
+        // The variants `Committed`, `Returned` and `Aborted`; golden vectors pin them.
+        matches!(encoded.get(1), Some(2 | 4 | 5))
     }
 
     /// Returns the kind of an encoded outcome, without a look at the rest.

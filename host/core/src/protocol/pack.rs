@@ -60,7 +60,7 @@ mod tests {
 
     fn entry(seed: u64) -> Entry {
         let (stamp, caller) = (Timestamp::new(7), Caller::LOCAL);
-        Entry { stamp, seed, caller, request: None, command: Command::Tick }
+        Entry { stamp, seed, caller, tenant: None, request: None, command: Command::Tick }
     }
 
     #[test]

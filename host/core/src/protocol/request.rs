@@ -4,17 +4,19 @@
 
 use std::num::NonZeroU32;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessChange, AuditKind, Signature};
 use crate::function::Call;
 use crate::ids::{
-    ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision, ShardId,
-    Timestamp, ViewId,
+    Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision,
+    ShardId, Timestamp, ViewId,
 };
 use crate::key::{Key, KeyRange, Pattern};
 use crate::placement::PlacementChange;
 use crate::protocol::command::Command;
+use crate::state::NewSchedule;
 use crate::transaction::{Read, Transact};
 
 /// The newest version of the protocol that this binary knows.
@@ -152,8 +154,9 @@ pub enum Request {
     Audit { kind: AuditKind, after: u64 },
     /// Get a time that is no earlier than any commit of a shard so far. Leader of `shard` only.
     Time { shard: ShardId },
-    /// Add a node whose binary knows the protocol up to `version`. Answered as `Place`.
-    Join { address: String, version: u32 },
+    /// Add a node whose binary knows the protocol up to `version`. Only an administrator may
+    /// omit the proof.
+    Join { address: String, version: u32, proof: Option<JoinProof> },
     /// Bound the units of work that each node does in a second for the keys of a prefix; `None` removes the bound. Any node.
     SetBudget { prefix: Pattern, units: Option<NonZeroU32> },
     /// Get the budgets of prefixes, with their use on this node.
@@ -162,6 +165,79 @@ pub enum Request {
     CatalogLog { shard: ShardId, after: Timestamp },
     /// Get the access policy. Any node.
     Policy,
+    /// List the resources that each owner holds on a shard. Leader of `shard` only.
+    Holdings { shard: ShardId },
+}
+
+/// Shows that the holder of a node's key asks to join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinProof {
+    /// The key of the ticket in the node's directory: an administrator while the node is a member.
+    pub operator: Caller,
+    /// The node's Ed25519 signature (RFC 8032) of [`JoinProof::message`].
+    pub signature: Bytes,
+}
+
+impl JoinProof {
+    /// Returns the text that the node signs.
+    pub fn message(cluster: u128, address: &str, operator: Caller) -> String {
+        format!("aspen join 1 {cluster:032x} {address} {operator}")
+    }
+}
+
+impl Request {
+    /// Returns the call that the request makes or schedules.
+    pub fn call(&self) -> Option<&Call> {
+        match self {
+            Request::Write { command: Command::Call(call), .. }
+            | Request::Write { command: Command::Schedule(NewSchedule { call, .. }), .. }
+            | Request::CallAcross { call, .. } => Some(call),
+            Request::Query(query) | Request::QueryPast { query, .. } => Some(&query.call),
+            _ => None,
+        }
+    }
+
+    /// Returns the transaction of the request.
+    pub fn transact(&self) -> Option<&Transact> {
+        match self {
+            Request::Write { command: Command::Transact(transact), .. }
+            | Request::Across { transact, .. } => Some(transact),
+            _ => None,
+        }
+    }
+
+    /// Returns the shard that the request names, if it names one.
+    pub fn shard(&self) -> Option<ShardId> {
+        match self {
+            Request::Write { shard, .. } | Request::Get { shard, .. } => Some(*shard),
+            Request::Scan(ScanRequest { shard, .. }) => Some(*shard),
+            Request::Lease { shard, .. } | Request::Leases { shard, .. } => Some(*shard),
+            Request::Across { shard, .. } | Request::CallAcross { shard, .. } => Some(*shard),
+            Request::OpenView { shard, .. } | Request::OpenPast { shard, .. } => Some(*shard),
+            Request::Passed { shard, .. } | Request::Rehearse { shard, .. } => Some(*shard),
+            Request::Query(Query { shard, .. }) => Some(*shard),
+            Request::QueryPast { query, .. } => Some(query.shard),
+            Request::Changes(ChangesRequest { shard, .. }) => Some(*shard),
+            Request::Notes { shard, .. } | Request::Note { shard, .. } => Some(*shard),
+            Request::Statistics { shard } | Request::ChangeLog { shard } => Some(*shard),
+            Request::Schedules { shard } | Request::SwitchProfile { shard, .. } => Some(*shard),
+            Request::Verify { shard } | Request::Verified { shard, .. } => Some(*shard),
+            Request::Quotas { shard } | Request::Time { shard } => Some(*shard),
+            Request::CatalogLog { shard, .. } | Request::Holdings { shard } => Some(*shard),
+            Request::CloseView { .. } | Request::AddSignature { .. } | Request::Audit { .. } => {
+                None
+            }
+            Request::Cluster | Request::Status | Request::Disk | Request::Place(_) => None,
+            Request::Join { .. } | Request::SetBudget { .. } | Request::Budgets => None,
+            Request::Components | Request::Describe { .. } | Request::History { .. } => None,
+            Request::Component { .. }
+            | Request::Access
+            | Request::Policy
+            | Request::ChangeAccess(_)
+            | Request::Usage
+            | Request::Metrics => None,
+        }
+    }
 }
 
 /// A moment in the past of a shard.

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessList, AuditEvent, Permission, Policy};
 use crate::function::{CallNote, FunctionStatistics, Manifest};
-use crate::ids::{LogIndex, Name, NodeId, Revision, Timestamp, TxnId, Version};
+use crate::ids::{Caller, LogIndex, Name, NodeId, Owner, Revision, Timestamp, TxnId, Version};
 use crate::key::Key;
 use crate::protocol::info::{
-    BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, LeaseInfo,
-    LeasePage, NodeStatus, ViewInfo,
+    BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse, Holdings,
+    LeaseInfo, LeasePage, NodeStatus, ViewInfo,
 };
 use crate::protocol::metrics::NodeMetrics;
 use crate::protocol::outcome::Outcome;
@@ -121,6 +121,16 @@ pub enum Response {
     CatalogLog(Vec<CatalogChange>),
     /// To `Policy`.
     Policy(Box<Policy>),
+    /// To `Join`.
+    Joined {
+        /// The epoch of the map that has the node.
+        epoch: u64,
+        node: NodeId,
+        /// The public keys that are administrators until the cluster has an access list.
+        clients: Vec<Caller>,
+    },
+    /// To `Holdings`: in order of owners.
+    Holdings(Vec<(Owner, Holdings)>),
 }
 
 /// A call of the past that was made again, without effect.
@@ -217,6 +227,8 @@ pub enum ErrorReply {
     },
     /// The client's permission to join has let a node in already.
     JoinUsed,
+    /// A historical read needs a value that the change log did not keep.
+    ValueNotKept { key: Key },
 }
 
 impl fmt::Display for ErrorReply {
@@ -273,6 +285,10 @@ impl fmt::Display for ErrorReply {
                     "this client has used its budget, or that of these keys: ask again in {wait_ms} ms"
                 )
             }
+            Self::ValueNotKept { key } => write!(
+                f,
+                "the value of {key} is not kept: it was replaced together with too many others"
+            ),
             Self::QueryWrites { key } => {
                 write!(f, "the function writes {key}, which a query may not: call it instead")
             }

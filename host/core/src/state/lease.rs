@@ -29,7 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{LeaseId, Timestamp};
+use crate::access::Ledger;
+use crate::ids::{LeaseId, Owner, Timestamp};
 use crate::key::Key;
 use crate::limits::{LEASE_KEYS_MAX, LEASE_RESUME_MS, LEASES_MAX};
 
@@ -40,6 +41,7 @@ pub struct Leases {
     by_due: BTreeSet<(Timestamp, LeaseId)>,
     /// The keys of all leases: a set for each would have room for eleven keys, and most leases have one.
     attached: BTreeSet<(LeaseId, Key)>,
+    held: Ledger,
     changed: LeaseChanges,
 }
 
@@ -60,6 +62,8 @@ pub struct LeaseImage {
     pub due: Timestamp,
     /// True for the lease behind a time to live: it has one key and ends with that key.
     pub is_private: bool,
+    /// Only this owner and administrators may renew or revoke the lease, or attach keys to it.
+    pub owner: Owner,
 }
 
 /// Changes for the owner to store: leases that were granted or kept alive. `None`: the lease is over.
@@ -72,7 +76,21 @@ impl Leases {
         let before = self.by_id.insert(image.lease, Lease { image, keys: 0 });
         assert!(before.is_none(), "lease {} granted twice", image.lease);
         self.by_due.insert((image.due, image.lease));
+        self.held.add(image.owner, 1);
         self.changed.insert(image.lease, Some(image));
+    }
+
+    /// Returns the number of leases of each owner.
+    pub fn held(&self) -> &Ledger {
+        &self.held
+    }
+
+    /// Makes all leases of `owner` due at `now`. Expiry then ends them in bounded steps.
+    pub fn release(&mut self, owner: Owner, now: Timestamp) {
+        let owned = self.all().filter(|image| image.owner == owner && image.due > now);
+        for lease in owned.map(|image| image.lease).collect::<Vec<_>>() {
+            self.set_due(lease, now);
+        }
     }
 
     /// True if this many more leases can be granted.
@@ -162,6 +180,7 @@ impl Leases {
     pub fn end(&mut self, lease: LeaseId) -> Vec<Key> {
         let Some(held) = self.by_id.remove(&lease) else { return vec![] };
         self.by_due.remove(&(held.image.due, lease));
+        self.held.remove(held.image.owner, 1);
         self.changed.insert(lease, None);
         let keys: Vec<Key> = self.keys(lease).cloned().collect();
         for key in &keys {
@@ -197,6 +216,7 @@ impl Leases {
 
     /// Restores a stored lease; its keys follow with [`Self::attach`].
     pub fn restore(&mut self, image: LeaseImage) {
+        self.held.add(image.owner, 1);
         self.by_due.insert((image.due, image.lease));
         self.by_id.insert(image.lease, Lease { image, keys: 0 });
     }
@@ -208,6 +228,7 @@ impl Leases {
         assert_eq!(self.attached, stored, "leases and records name the same keys");
         let due: BTreeSet<_> = self.by_id.iter().map(|(id, l)| (l.image.due, *id)).collect();
         assert_eq!(due, self.by_due);
+        assert_eq!(self.held.total(), self.by_id.len());
         for (id, lease) in &self.by_id {
             assert_eq!(lease.keys, self.keys(*id).count(), "{id}: number of keys");
             assert!(!lease.image.is_private || lease.keys == 1, "{id} has no key any more");

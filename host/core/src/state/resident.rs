@@ -73,13 +73,19 @@ impl Resident {
         }
     }
 
+    /// Returns the entry time from which on a tick has something to do, or a schedule is due.
+    pub fn next_due(&self) -> Option<Timestamp> {
+        self.next_tick().into_iter().chain(self.schedules.next_due()).min()
+    }
+
     /// Returns the entry time from which on a [`crate::protocol::Command::Tick`] has something to
     /// do.
-    pub fn next_due(&self) -> Option<Timestamp> {
-        let Resident { leases, schedules, uploads, change_log, quotas, .. } = self;
-        let due = [leases.next_due(), schedules.next_due(), uploads.next_due()];
+    pub fn next_tick(&self) -> Option<Timestamp> {
+        let Resident { leases, uploads, change_log, quotas, .. } = self;
         let count = quotas.first_uncounted().map(|_| Timestamp::default());
-        let due = due.into_iter().chain([change_log.next_due(), count]);
-        due.flatten().min()
+        [leases.next_due(), uploads.next_due(), change_log.next_due(), count]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

@@ -6,8 +6,9 @@
 //!                                        missed: run once, late; then in step again
 //! ```
 //!
-//! Entry time alone decides when a schedule is due. [`crate::protocol::Command::Tick`] runs the first one
-//! that is due, one per entry, as an ordinary call. The writes of the call and the note of its run are one
+//! Entry time alone decides when a schedule is due. [`crate::protocol::Command::RunSchedule`]
+//! runs one that is due as an ordinary call, with the permissions that its author has at that time.
+//! The writes of the call and the note of its run are one
 //! entry, so a run happens exactly once, under any leader. Missed runs are not made up for: one late run
 //! counts for all of them. Leaves out calls that touch keys of other shards.
 //!
@@ -17,8 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::function::{Call, CallEndKind};
-use crate::ids::{Caller, Name, Timestamp};
+use crate::codec::encode;
+use crate::function::{Call, CallEndKind, CallScope};
+use crate::ids::{Caller, ComponentHash, Name, Owner, Timestamp};
 use crate::limits::{NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX};
 use crate::refusal::Refusal;
 
@@ -81,6 +83,22 @@ pub struct Schedule {
     pub last: Option<LastRun>,
 }
 
+/// The leader's decision about a schedule that is due.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduledRun {
+    pub name: Name,
+    /// The SHA-256 of the encoded schedule. A schedule that has changed since does not run.
+    pub digest: ComponentHash,
+    /// The scope of the call by the present access list; `None` pauses the schedule instead.
+    pub scope: Option<CallScope>,
+}
+
+impl ScheduledRun {
+    pub fn new(name: &Name, schedule: &Schedule, scope: Option<CallScope>) -> Self {
+        Self { name: name.clone(), digest: schedule.digest(), scope }
+    }
+}
+
 /// One call of a schedule, and its end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRun {
@@ -91,6 +109,15 @@ pub struct LastRun {
 }
 
 impl Schedule {
+    /// Returns the owner for the name of its author, also if the author is an administrator.
+    pub fn owner(&self) -> Owner {
+        self.call.scope.principal.as_ref().map_or(Owner::ADMIN, |author| Owner::of(&author.name))
+    }
+
+    pub(crate) fn digest(&self) -> ComponentHash {
+        ComponentHash::of(&encode(self))
+    }
+
     /// Returns true if the schedule waits for [`crate::protocol::Command::Unpause`].
     pub fn is_paused(&self) -> bool {
         self.due.get() / PAUSE_MS == 1
@@ -171,10 +198,10 @@ impl Schedules {
         self.by_name.get(name)
     }
 
-    /// Returns the schedule that is due first at entry time `now`; of several the first by name.
-    pub fn first_due(&self, now: Timestamp) -> Option<(&Name, &Schedule)> {
-        let (_, name) = self.by_due.first().filter(|(due, _)| *due <= now)?;
-        self.by_name.get_key_value(name)
+    /// Returns the schedules that are due at entry time `now`, by due time and then by name.
+    pub fn due(&self, now: Timestamp) -> impl Iterator<Item = (&Name, &Schedule)> {
+        let due = self.by_due.iter().take_while(move |(due, _)| *due <= now);
+        due.filter_map(|(_, name)| self.by_name.get_key_value(name))
     }
 
     /// Returns the time when the next schedule is due.

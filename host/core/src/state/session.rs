@@ -9,7 +9,8 @@
 //! A client opens a session through the log and numbers its requests. The state machine keeps each outcome
 //! until the client acknowledges it. A repeat gets the kept outcome. A number at or below the floor gets a
 //! typed refusal, never a second application. The window is bounded in count and bytes, sessions in number
-//! and idle (entry) time. The log alone decides which sessions fall out, so all replicas agree.
+//! and idle (entry) time. An owner above its share loses its own idle sessions, not those of
+//! others. The log alone decides which sessions fall out, so all replicas agree.
 //!
 //! In memory; [`Sessions::take_changes`] gives the owner the changes to store with the batch.
 //! Leaves out the proof of the owner's identity: the key of the connection gives it (`aspen-net`).
@@ -19,21 +20,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Caller, RequestId, SessionId, Timestamp};
-use crate::limits::{SESSION_BYTES_MAX, SESSION_IDLE_MS, SESSION_WINDOW, SESSIONS_MAX};
+use crate::access::Ledger;
+use crate::ids::{Caller, Owner, RequestId, SessionId, Timestamp};
+use crate::limits::{
+    SESSION_BYTES_MAX, SESSION_IDLE_MS, SESSION_WINDOW, SESSIONS_BYTES_MAX, SESSIONS_MAX,
+};
 
 /// The sessions of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
     by_id: BTreeMap<SessionId, Session>,
-    by_age: BTreeSet<(Timestamp, SessionId)>,
+    by_age: BTreeSet<(Timestamp, SessionId, Owner)>,
+    held: Ledger,
+    bytes: Ledger,
     touched: BTreeSet<SessionId>,
     changes: Vec<SessionChange>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
-    owner: Caller,
+    caller: Caller,
+    owner: Owner,
     used: Timestamp,
     floor: u64,
     bytes: usize,
@@ -47,7 +54,9 @@ struct Session {
 pub struct SessionImage {
     pub session: SessionId,
     /// The client that opened the session; no other client may use it.
-    pub owner: Caller,
+    pub caller: Caller,
+    /// The owner whose share the session counts for.
+    pub owner: Owner,
     /// Entry time of its last request.
     pub used: Timestamp,
     /// The highest sequence number whose outcome is forgotten.
@@ -79,24 +88,40 @@ pub enum RequestStatus {
 }
 
 impl Sessions {
-    /// Opens `session` for `owner` at entry time `now`. If there are too many, the session that is
-    /// idle longest is closed.
-    pub fn open(&mut self, session: SessionId, owner: Caller, now: Timestamp) {
-        while self.by_id.len() >= SESSIONS_MAX
-            && let Some(&(_, oldest)) = self.by_age.first()
-        {
-            self.close(oldest);
-        }
-        let fresh = Session::new(owner, now, 0);
-        let before = self.by_id.insert(session, fresh);
-        assert!(before.is_none(), "session {session} opened twice");
-        self.by_age.insert((now, session));
+    /// Opens `session` for `caller` at entry time `now`. If there are too many, one is closed.
+    pub fn open(&mut self, session: SessionId, caller: Caller, owner: Owner, now: Timestamp) {
+        assert!(!self.by_id.contains_key(&session), "session {session} opened twice");
+        self.restore(SessionImage { session, caller, owner, used: now, floor: 0 });
         self.touched.insert(session);
+        self.evict(session, |sessions| sessions.held.excess(owner, SESSIONS_MAX));
+    }
+
+    /// Closes the longest idle sessions of the owner that `excess` returns, but never `active`.
+    fn evict(&mut self, active: SessionId, excess: impl Fn(&Self) -> Option<Owner>) {
+        while let Some(owner) = excess(self)
+            && let Some(&(_, idle, _)) =
+                self.by_age.iter().find(|(_, id, of)| *of == owner && *id != active)
+        {
+            self.close(idle);
+        }
+    }
+
+    /// Closes all sessions of `owner`.
+    pub fn release(&mut self, owner: Owner) {
+        let owned = self.by_age.iter().filter(|(.., of)| *of == owner);
+        for id in owned.map(|(_, id, _)| *id).collect::<Vec<_>>() {
+            self.close(id);
+        }
+    }
+
+    /// Returns the number of sessions of each owner, and the bytes of their outcomes.
+    pub fn held(&self) -> (&Ledger, &Ledger) {
+        (&self.held, &self.bytes)
     }
 
     /// Closes the sessions that have been idle too long at entry time `now`.
     pub fn expire(&mut self, now: Timestamp) {
-        while let Some(&(used, oldest)) = self.by_age.first()
+        while let Some(&(used, oldest, _)) = self.by_age.first()
             && now.since(used) > SESSION_IDLE_MS
         {
             self.close(oldest);
@@ -105,7 +130,7 @@ impl Sessions {
 
     /// Looks a request of `caller` up in its session.
     pub fn look(&self, request: &RequestId, caller: &Caller) -> RequestStatus {
-        let session = self.by_id.get(&request.session).filter(|s| s.owner == *caller);
+        let session = self.by_id.get(&request.session).filter(|s| s.caller == *caller);
         let Some(session) = session else { return RequestStatus::NoSession };
         if request.sequence <= session.floor {
             return RequestStatus::Forgotten;
@@ -120,11 +145,13 @@ impl Sessions {
     /// fit.
     pub fn keep(&mut self, request: &RequestId, now: Timestamp, outcome: Bytes) {
         let RequestId { session: id, sequence, acknowledged } = *request;
-        let session = self.by_id.get_mut(&id).expect("look() found the session");
+        // The request itself may have closed its session.
+        let Some(session) = self.by_id.get_mut(&id) else { return };
         debug_assert!(sequence > session.floor, "look() found it new");
+        let (owner, bytes_before) = (session.owner, session.bytes);
         if session.used != now {
-            self.by_age.remove(&(session.used, id));
-            self.by_age.insert((now, id));
+            self.by_age.remove(&(session.used, id, owner));
+            self.by_age.insert((now, id, owner));
         }
         session.used = now;
         session.bytes += outcome.len();
@@ -136,7 +163,10 @@ impl Sessions {
             let oldest = *session.outcomes.keys().next().expect("the window is not empty");
             session.forget_to(oldest);
         }
+        self.bytes.add(owner, session.bytes.saturating_sub(bytes_before));
+        self.bytes.remove(owner, bytes_before.saturating_sub(session.bytes));
         self.touched.insert(id);
+        self.evict(id, |sessions| sessions.bytes.excess(owner, SESSIONS_BYTES_MAX));
     }
 
     /// Returns every session with its kept outcomes by sequence number, in order of ids.
@@ -171,10 +201,12 @@ impl Sessions {
 
     /// Restores a stored session; its outcomes follow.
     pub fn restore(&mut self, image: SessionImage) {
-        let SessionImage { session, owner, used, floor } = image;
-        let fresh = Session::new(owner, used, floor);
-        self.by_id.insert(session, fresh);
-        self.by_age.insert((used, session));
+        let SessionImage { session, caller, owner, used, floor } = image;
+        let (outcomes, unstored) = Default::default();
+        self.by_id
+            .insert(session, Session { caller, owner, used, floor, bytes: 0, outcomes, unstored });
+        self.by_age.insert((used, session, owner));
+        self.held.add(owner, 1);
     }
 
     /// Restores a stored outcome. Drops it if it is at or below the floor, or if its session is
@@ -182,33 +214,25 @@ impl Sessions {
     pub fn restore_outcome(&mut self, session: SessionId, sequence: u64, outcome: Bytes) {
         if let Some(session) = self.by_id.get_mut(&session).filter(|s| sequence > s.floor) {
             session.bytes += outcome.len();
+            self.bytes.add(session.owner, outcome.len());
             session.outcomes.insert(sequence, outcome);
         }
     }
 
     fn close(&mut self, id: SessionId) {
         if let Some(session) = self.by_id.remove(&id) {
-            self.by_age.remove(&(session.used, id));
+            self.by_age.remove(&(session.used, id, session.owner));
+            self.held.remove(session.owner, 1);
+            self.bytes.remove(session.owner, session.bytes);
             self.changes.push(SessionChange::Closed(id));
         }
     }
 }
 
 impl Session {
-    fn new(owner: Caller, used: Timestamp, floor: u64) -> Session {
-        Session {
-            owner,
-            used,
-            floor,
-            bytes: 0,
-            outcomes: BTreeMap::new(),
-            unstored: BTreeSet::new(),
-        }
-    }
-
     fn image(&self, session: SessionId) -> SessionImage {
-        let Session { owner, used, floor, .. } = *self;
-        SessionImage { session, owner, used, floor }
+        let Session { caller, owner, used, floor, .. } = *self;
+        SessionImage { session, caller, owner, used, floor }
     }
 
     /// Raises the floor to `floor` and drops the outcomes up to it.
@@ -236,7 +260,7 @@ mod tests {
 
     fn open() -> Sessions {
         let mut sessions = Sessions::default();
-        sessions.open(SessionId::new(1), Caller::LOCAL, Timestamp::new(0));
+        sessions.open(SessionId::new(1), Caller::LOCAL, Owner::ADMIN, Timestamp::new(0));
         sessions
     }
 
@@ -300,7 +324,7 @@ mod tests {
     fn longest_idle_session_gives_way_to_a_new_one() {
         let mut sessions = Sessions::default();
         for id in 1..=SESSIONS_MAX as u64 + 1 {
-            sessions.open(SessionId::new(id), Caller::LOCAL, Timestamp::new(id));
+            sessions.open(SessionId::new(id), Caller::LOCAL, Owner::ADMIN, Timestamp::new(id));
         }
         assert_eq!(sessions.len(), SESSIONS_MAX);
         assert_eq!(sessions.look(&request(1, 0), &Caller::LOCAL), RequestStatus::NoSession);

@@ -16,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Caller, ComponentHash, Timestamp};
-use crate::limits::{UPLOAD_IDLE_MS, UPLOADS_MAX};
+use crate::access::Ledger;
+use crate::ids::{Caller, ComponentHash, Owner, Timestamp};
+use crate::limits::UPLOAD_IDLE_MS;
 use crate::view::{HostError, View};
 
 /// The begin of the row of a part. A component begins with a zero byte.
@@ -44,6 +45,7 @@ pub struct UploadParts {
     pub parts: Vec<ComponentHash>,
     /// Entry time of the last part.
     pub touched: Timestamp,
+    pub owner: Owner,
 }
 
 /// A change for the owner to store.
@@ -90,15 +92,24 @@ impl Uploads {
         self.uploads.values().flat_map(|staged| &staged.parts)
     }
 
-    /// True if one more upload may begin.
-    pub fn has_room(&self) -> bool {
-        self.uploads.len() < UPLOADS_MAX
+    /// Returns the number of uploads of each owner.
+    pub fn held(&self) -> Ledger {
+        let mut held = Ledger::default();
+        self.uploads.values().for_each(|staged| held.add(staged.owner, 1));
+        held
     }
 
     /// Notes that a part was stored as row `part`. Returns the bytes stored so far.
-    pub fn add(&mut self, upload: UploadId, total: u64, part: ComponentHash, bytes: u64) -> u64 {
-        let begin =
-            || UploadParts { total, bytes: 0, parts: vec![], touched: Timestamp::default() };
+    pub fn add(
+        &mut self,
+        upload: UploadId,
+        owner: Owner,
+        total: u64,
+        part: ComponentHash,
+        bytes: u64,
+    ) -> u64 {
+        let touched = Timestamp::default();
+        let begin = || UploadParts { total, bytes: 0, parts: vec![], touched, owner };
         let staged = self.uploads.entry(upload).or_insert_with(begin);
         staged.parts.push(part);
         staged.bytes += bytes;

@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Timestamp, TxnId};
+use crate::access::Ledger;
+use crate::ids::{Owner, Timestamp, TxnId};
 use crate::key::{Key, KeyRange};
 use crate::limits::{DECISIONS_MAX, PREPARED_BYTES_MAX, PREPARED_MAX, TXN_AGE_MS_MAX};
 use crate::transaction::{Operation, Read, Transact};
@@ -28,8 +29,9 @@ pub struct Locks {
     prepared: BTreeMap<TxnId, Arc<PendingPrepare>>,
     keys: BTreeMap<Key, Holders>,
     ranges: BTreeMap<TxnId, Vec<KeyRange>>,
-    bytes: usize,
-    leases: usize,
+    prepares: Ledger,
+    bytes: Ledger,
+    leases: Ledger,
     decided: BTreeMap<TxnId, Decision>,
     /// The aborted ones of `decided`: they are forgotten by age.
     aborted: BTreeSet<TxnId>,
@@ -43,6 +45,7 @@ pub struct PendingPrepare {
     pub prepare_id: u64,
     /// The operations that are applied if the attempt commits.
     pub part: Transact,
+    pub owner: Owner,
 }
 
 /// The holders of a key's locks.
@@ -93,19 +96,25 @@ impl Locks {
         self.prepared.is_empty()
     }
 
-    /// Returns the number of leases that the prepares will grant.
-    pub fn leases(&self) -> usize {
-        self.leases
+    /// Returns the numbers of leases that the prepares will grant.
+    pub fn leases(&self) -> &Ledger {
+        &self.leases
+    }
+
+    /// Returns the numbers of prepares.
+    pub fn prepares(&self) -> &Ledger {
+        &self.prepares
     }
 
     /// Returns the number of locked keys, and the bytes of all prepares.
     pub fn size(&self) -> (u64, u64) {
-        (self.keys.len() as u64, self.bytes as u64)
+        (self.keys.len() as u64, self.bytes.total() as u64)
     }
 
-    /// True if one more prepare of this size fits.
-    pub fn has_room_for(&self, part: &Transact) -> bool {
-        self.prepared.len() < PREPARED_MAX && self.bytes + part.bytes() <= PREPARED_BYTES_MAX
+    /// True if one more prepare of this size fits in the share of `owner`.
+    pub fn admits(&self, owner: Owner, part: &Transact) -> bool {
+        self.prepares.admits(owner, 1, PREPARED_MAX)
+            && self.bytes.admits(owner, part.bytes(), PREPARED_BYTES_MAX)
     }
 
     /// Returns the attempt that keeps others from reading `key`.
@@ -184,8 +193,9 @@ impl Locks {
             }
         }
         self.ranges.remove(txn);
-        self.bytes -= prepared.part.bytes();
-        self.leases -= prepared.part.leases();
+        self.prepares.remove(prepared.owner, 1);
+        self.bytes.remove(prepared.owner, prepared.part.bytes());
+        self.leases.remove(prepared.owner, prepared.part.leases());
         self.changed.insert(*txn);
         Some(prepared)
     }
@@ -250,8 +260,9 @@ impl Locks {
                 self.ranges.entry(txn).or_default().push(range.clone());
             }
         }
-        self.bytes += part.bytes();
-        self.leases += part.leases();
+        self.prepares.add(prepared.owner, 1);
+        self.bytes.add(prepared.owner, part.bytes());
+        self.leases.add(prepared.owner, part.leases());
         self.prepared.insert(txn, prepared);
     }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Timestamp, TxnId};
+use crate::ids::{Owner, Timestamp, TxnId};
 use crate::transaction::Transact;
 use crate::two_phase::decision::{Branch, CommitReply, Decision};
 
@@ -12,6 +12,8 @@ pub struct Prepare {
     pub txn: TxnId,
     /// The part of the transaction on this shard.
     pub part: Transact,
+    /// The owner whose share the locks count for, and who holds the leases of its writes.
+    pub owner: Owner,
 }
 
 /// Second phase, on the coordinator's shard: decides for all shards.

@@ -6,7 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Caller, ComponentHash, Name, Timestamp};
+use crate::access::Tenant;
+use crate::ids::{Caller, ComponentHash, Name, Owner, Timestamp};
 use crate::key::Key;
 use crate::placement::tag;
 
@@ -22,7 +23,7 @@ pub struct Alias {
 }
 
 /// A second component that gets a share of an alias's calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Canary {
     /// The component, and the client that set the share.
     pub pointed: AliasTarget,
@@ -31,13 +32,23 @@ pub struct Canary {
 }
 
 /// One component of an alias, with the time and the client that set it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AliasTarget {
     pub component: ComponentHash,
     /// Entry time.
     pub time: Timestamp,
     /// The client that asked for it.
     pub caller: Caller,
+    /// The deployer and the keys that it could touch at that time; `None` for an administrator.
+    /// They are the key scope of the component unless the access list gives the name one.
+    pub deployer: Option<Box<Tenant>>,
+}
+
+impl AliasTarget {
+    /// Returns the owner whose share the component counts for.
+    pub fn owner(&self) -> Owner {
+        self.deployer.as_ref().map_or(Owner::ADMIN, |deployer| deployer.owner)
+    }
 }
 
 impl Alias {
@@ -48,17 +59,25 @@ impl Alias {
 
     /// Returns the component that a call with this key means. All keys with one tag get the same.
     pub fn of(&self, name: &Name, key: &Key) -> ComponentHash {
+        self.target(name, key).component
+    }
+
+    /// Returns the target that a call with this key means.
+    pub fn target(&self, name: &Name, key: &Key) -> &AliasTarget {
         match &self.canary {
-            Some(canary) if canary_place(name, key) < canary.percent => canary.pointed.component,
-            _ => self.now().component,
+            Some(canary) if canary_place(name, key) < canary.percent => &canary.pointed,
+            _ => self.now(),
         }
     }
 
-    /// Returns the present and former components and that of the canary; some may come more than
-    /// once.
+    /// Returns the former targets, the present one, and that of the canary.
+    pub fn targets(&self) -> impl Iterator<Item = &AliasTarget> {
+        self.history.iter().chain(self.canary.iter().map(|canary| &canary.pointed))
+    }
+
+    /// Returns the components of [`Self::targets`]; some may come more than once.
     pub fn components(&self) -> impl Iterator<Item = &ComponentHash> {
-        let canary = self.canary.iter().map(|canary| &canary.pointed.component);
-        self.history.iter().map(|pointed| &pointed.component).chain(canary)
+        self.targets().map(|target| &target.component)
     }
 
     /// True if the component is one of [`Self::components`].

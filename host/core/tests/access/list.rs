@@ -132,3 +132,21 @@ fn reach_of_a_name_is_that_of_all_its_patterns() {
     set("shop", &[]);
     assert_eq!(set("shop*", &[]).reach(&name("shop")), None);
 }
+
+#[test]
+fn rotation_keeps_the_old_key_for_the_overlap() {
+    let (mut list, now) = (AccessList::founded([caller(1), caller(2)]), Timestamp::new(1_000));
+    let rotate = |list: &mut AccessList, key, overlap_ms, by| {
+        let change =
+            AccessChange::RotateKey { principal: name("founder-2"), key: caller(key), overlap_ms };
+        list.change(&change, caller(by), now)
+    };
+    assert_eq!(rotate(&mut list, 3, 500, 2), Err(AccessError::Own));
+    assert!(matches!(rotate(&mut list, 1, 500, 1), Err(AccessError::KnownKey { .. })));
+    assert_eq!((rotate(&mut list, 3, 500, 1), rotate(&mut list, 3, 900, 1)), (Ok(true), Ok(false)));
+    let keys = |list: &AccessList| list.principals[&name("founder-2")].keys().collect::<Vec<_>>();
+    assert_eq!(keys(&list), [(caller(3), None), (caller(2), Some(now.after(500)))]);
+    assert!(matches!(rotate(&mut list, 4, 500, 1), Err(AccessError::Rotating { .. })));
+    assert_eq!(rotate(&mut list, 3, 0, 3), Ok(true));
+    assert_eq!((keys(&list), list.find(caller(2))), (vec![(caller(3), None)], None));
+}

@@ -9,26 +9,26 @@
 use std::collections::BTreeSet;
 
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
-use aspen_core::authorize::{LeaseUse, authorize, leases_of, shown};
-use aspen_core::change::{Cause, ChangeSet};
-use aspen_core::function::{Call, CallEndKind, CallNote};
+use aspen_core::authorize::authorize;
+use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision,
-    SessionId, ShardId, Timestamp, Version, ViewId,
+    SessionId, ShardId, Timestamp, ViewId,
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
 use aspen_core::protocol::{
-    At, ChangesFrom, ChangesPage, ChangesRequest, Command, Consistency, DryRun, LeaseInfo,
-    NodeActivity, NodeMetrics, Outcome, Query, QueryReply, Request, Response, ScanRequest, Upload,
-    UploadPart,
+    At, ChangesFrom, ChangesRequest, Command, Consistency, JoinProof, Outcome, Query, Request,
+    ScanRequest, Upload, UploadPart,
 };
 use aspen_core::state::{FirstRun, NewSchedule, Retention};
-use aspen_core::transaction::{Expectation, Expiry, Operation, Read, Transact, WriteOp};
+use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
 use proptest::prelude::*;
 
 mod list;
 mod quotas;
+mod redact;
+mod shares;
 #[path = "../shard/mod.rs"]
 mod shard;
 
@@ -139,15 +139,23 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
 fn about_nodes() -> Vec<(Request, Vec<&'static str>)> {
     let signature =
         Box::new(Signature { component: hash(), publisher: caller(1), bytes: "s".into() });
+    let join = |proof| Request::Join { address: "a".into(), version: 3, proof };
     vec![
         (Request::Cluster, vec![]),
+        (Request::Policy, vec!["backup"]),
+        (Request::Access, vec![]),
+        (Request::Place(PlacementChange::AddNode { address: "a".into() }), vec!["admin"]),
+        (Request::Place(PlacementChange::Rebalance), vec!["admin"]),
         (Request::Status, vec!["observe"]),
         (Request::Disk, vec!["observe"]),
         (Request::Usage, vec!["observe"]),
         (Request::Time { shard: SHARD }, vec![]),
         (Request::Budgets, vec!["observe"]),
         (Request::SetBudget { prefix: Pattern::all(), units: None }, vec!["admin"]),
-        (Request::Join { address: "a".into(), version: 3 }, vec!["join"]),
+        (join(None), vec!["admin"]),
+        (join(Some(JoinProof { operator: caller(1), signature: "s".into() })), vec!["join"]),
+        (Request::Holdings { shard: SHARD }, vec!["admin"]),
+        (write(Command::Release { owner: Default::default(), leases: true }), vec!["admin"]),
         (Request::Metrics, vec!["observe"]),
         (Request::Quotas { shard: SHARD }, vec![]),
         (Request::AddSignature { name: name("shop"), signature }, vec!["deploy:shop"]),
@@ -185,8 +193,6 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
     let revision = Revision::new(1);
     let removal = AccessChange::RemoveRole { role: name("r") };
     vec![
-        (Request::Place(PlacementChange::Rebalance), vec!["admin"]),
-        (Request::Place(PlacementChange::AddNode { address: "a".into() }), vec!["join"]),
         (
             Request::Get { shard, keys: vec![key("a"), key("b")], reads, consistency },
             vec!["read:a", "read:b", "read:r"],
@@ -199,8 +205,12 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
             Request::CallAcross { shard, request, call: call("shop", vec![]) },
             vec!["call:shop:sell"],
         ),
-        (Request::Query(query.clone()), vec!["call:shop:sell"]),
-        (Request::QueryPast { query, at }, vec!["call:shop:sell"]),
+        (Request::Query(Query { dry_run: false, ..query.clone() }), vec!["query:shop:sell"]),
+        (Request::Query(query.clone()), vec!["dry-run:shop:sell"]),
+        (
+            Request::QueryPast { query: Query { dry_run: false, ..query }, at },
+            vec!["dry-run:shop:sell"],
+        ),
         (Request::Components, vec![]),
         (Request::Describe { component: "shop".parse().unwrap() }, vec!["call:shop:sell"]),
         (Request::History { name: name("shop") }, vec!["deploy:shop"]),
@@ -212,7 +222,6 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Lease { shard, lease: LeaseId::new(1) }, vec![]),
         (Request::Leases { shard, after: LeaseId::new(1) }, vec!["backup"]),
         (Request::CatalogLog { shard, after: Default::default() }, vec!["backup"]),
-        (Request::Policy, vec!["backup"]),
         (Request::Schedules { shard }, vec!["deploy:any"]),
         (Request::Verify { shard }, vec!["admin"]),
         (Request::Verified { shard, index: LogIndex::new(0) }, vec!["admin"]),
@@ -221,7 +230,6 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::OpenPast { shard, range: range.clone(), at }, vec!["read:p/*"]),
         (Request::Passed { shard, range, time: Timestamp::new(1) }, vec!["read:p/*"]),
         (Request::Rehearse { shard, revision, component: hash() }, vec!["read"]),
-        (Request::Access, vec![]),
         (Request::ChangeAccess(removal), vec!["admin"]),
     ]
 }
@@ -285,6 +293,8 @@ fn permission_is_read_as_it_is_printed() {
     check("call:shop-*:sell", "call:shop-*:sell");
     check("call:*:sell", "call:*:sell");
     check("call", "call");
+    check("query:shop:*", "query:shop");
+    check("dry-run:shop:sell", "dry-run:shop:sell");
     check("sign:shop*", "sign:shop*");
     check(&format!("join:{}", "AB".repeat(32)), &format!("join:{}", "ab".repeat(32)));
     let refused = |text: &str, want: &str| {
@@ -334,85 +344,4 @@ proptest! {
             prop_assert!(!has_all || wider.includes(&around), "{wider} has all of {range:?}, around is {around}");
         }
     }
-}
-
-#[test]
-fn leases_of_a_request_are_those_whose_keys_count() {
-    let [kept, ended, attached] = [1, 2, 3].map(LeaseId::new);
-    let expiry = Expiry::Lease(attached);
-    let then = vec![
-        Operation::KeepAlive(kept),
-        Operation::Revoke(ended),
-        WriteOp::Expire { key: key("k"), expiry }.into(),
-        Operation::GrantNamed { ttl_ms: 1 },
-    ];
-    let request = write(Command::Transact(Transact { then, ..Transact::default() }));
-    let used = |lease, ends| LeaseUse { lease, ends };
-    assert_eq!(leases_of(&request), [used(kept, false), used(ended, true), used(attached, false)]);
-    assert_eq!(leases_of(&Request::Cluster), []);
-}
-
-fn note(by: u8, component: &str) -> CallNote {
-    CallNote {
-        shard: SHARD,
-        index: LogIndex::new(1),
-        time: Timestamp::new(1),
-        caller: caller(by),
-        named: component.parse().unwrap(),
-        component: hash(),
-        function: "f".into(),
-        ended: CallEndKind::Returned,
-        lines: vec!["secret".into()],
-    }
-}
-
-#[test]
-fn answer_has_only_what_its_client_may_see() {
-    let grant = grant(&["call:shop", "deploy:till", "read:a*"]);
-    let see = |response: Response| shown(&grant, caller(1), response);
-    let notes = vec![note(1, "other"), note(2, "other"), note(2, "till")];
-    let kept = vec![note(1, "other"), note(2, "till")];
-    assert_eq!(see(Response::Notes(notes)), Response::Notes(kept));
-
-    let lease = |keys: &[&str]| {
-        let keys = keys.iter().map(|text| key(text)).collect();
-        Response::Lease(Some(LeaseInfo { lease: LeaseId::new(1), ttl_ms: 1, left_ms: 1, keys }))
-    };
-    assert_eq!(see(lease(&["a1", "b1"])), lease(&["a1"]));
-
-    let activity = |keys: &[&str]| {
-        let hot_keys = keys.iter().map(|text| (key(text), 1)).collect();
-        let activity = NodeActivity { hot_keys, ..NodeActivity::default() };
-        Response::Metrics(Box::new(NodeMetrics { activity, ..NodeMetrics::default() }))
-    };
-    assert_eq!(see(activity(&["a1", "b1"])), activity(&["a1"]));
-
-    let reply = |keys: &[&str]| {
-        let reads = keys.iter().map(|text| (key(text), Version::new(1))).collect();
-        let writes = keys.iter().map(|text| WriteOp::Delete { key: key(text) }).collect();
-        let run = DryRun { reads, more_reads: 0, writes, log: vec!["line".into()] };
-        let outcome = Outcome::Ticked;
-        Response::Query(QueryReply { outcome, dry_run: Some(run) })
-    };
-    assert_eq!(see(reply(&["a1", "b1"])), reply(&["a1"]));
-
-    let changes = |cause| {
-        let (revision, time) = (Revision::new(1), Timestamp::new(1));
-        let set = ChangeSet { shard: SHARD, revision, time, cause, changes: vec![] };
-        Response::Changes(ChangesPage {
-            sets: vec![set],
-            after: revision,
-            through: revision,
-            more: false,
-        })
-    };
-    let (by, component, function) = (caller(2), hash(), String::from("f"));
-    let whole = Cause::CallWithArguments {
-        caller: by,
-        component,
-        function: function.clone(),
-        key: key("b1"),
-        args: "secret".into(),
-    };
-    assert_eq!(see(changes(whole)), changes(Cause::Call { caller: by, component, function }));
 }

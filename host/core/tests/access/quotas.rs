@@ -95,7 +95,10 @@ fn quota_keeps_room_for_a_prepare_until_its_end() {
     let prepare = |shard: &mut Shard, nonce, key| {
         let otherwise = Some(vec![set(key, "").into(), set(&format!("b{nonce}"), "").into()]);
         let part = Transact { otherwise, ..Transact::default() };
-        shard.entry(None, Command::Prepare(Prepare { txn: txn(nonce), part }))
+        shard.entry(
+            None,
+            Command::Prepare(Prepare { txn: txn(nonce), part, owner: Default::default() }),
+        )
     };
     for branch in [None, Some(Branch::Otherwise)] {
         let shard = &mut Shard::new();

@@ -1,8 +1,12 @@
 //! Golden vectors of permissions: the access list, its changes, and refusals.
 
-use aspen_core::access::{AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Signature};
+use aspen_core::access::{
+    AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Signature, Tenant,
+};
 use aspen_core::function::{CallScope, GuestFault, Histogram};
-use aspen_core::ids::{Caller, CallerPrincipal, ComponentHash, Name, NodeId, ShardId, Timestamp};
+use aspen_core::ids::{
+    Caller, CallerPrincipal, ComponentHash, Name, NodeId, Owner, ShardId, Timestamp,
+};
 use aspen_core::protocol::{
     BudgetUsage, ClientUsage, Command, ErrorReply, Outcome, Request, RequestKind, RequestMetrics,
     Response,
@@ -50,11 +54,18 @@ fn access_is_pinned() {
     check(
         Response::Access { epoch: 300, list },
         &format!(
-            "011bac02010561646d696e010561646d696e0107666f756e646572{key}010561646d696e000001016e0102612a01ac0201620177"
+            "011bac02010561646d696e010561646d696e0107666f756e646572{key}00010561646d696e000001016e0102612a01ac0201620177"
         ),
     );
-    let usage = ClientUsage { key: by, requests: 300, units: 301, denied: 2, over_budget: 1 };
-    check(Response::Usage(vec![usage]), &format!("011d01{key}ac02ad020201"));
+    let usage = ClientUsage {
+        key: by,
+        requests: 300,
+        units: 301,
+        connections: 3,
+        denied: 2,
+        over_budget: 1,
+    };
+    check(Response::Usage(vec![usage]), &format!("011d01{key}ac02ad02030201"));
     let mut micros = Histogram::default();
     micros.count(5);
     let (kind, done, conflicts, refused, failed) = (RequestKind::Call, 300, 1, 2, 3);
@@ -108,9 +119,19 @@ fn quotas_signatures_and_audit_are_pinned() {
 fn joins_and_budgets_are_pinned() {
     let prefix = || "a*".parse().unwrap();
     check(Command::Unpause, "0118");
-    check(Request::Join { address: "a".into(), version: 3 }, "0127016103");
+    check(Request::Join { address: "a".into(), version: 3, proof: None }, "012701610300");
     check(Request::SetBudget { prefix: prefix(), units: 300.try_into().ok() }, "012802612a01ac02");
     check(Request::Budgets, "0129");
     let used = BudgetUsage { prefix: prefix(), budget: 300, requests: 1, units: 2, over_budget: 3 };
     check(Response::Budgets(vec![used]), "01230102612aac02010203");
+}
+
+#[test]
+fn tenants_are_pinned() {
+    let owner = Owner::new(300);
+    check(Tenant { owner, read: vec!["a*".parse().unwrap()], write: vec![] }, "01ac020102612a00");
+    check(Command::Release { owner, leases: true }, "011aac0201");
+    check(Request::Holdings { shard: ShardId::new(3) }, "012c03");
+    // Owners are stored and backed up, so the hash must not change.
+    assert_eq!(Owner::of(&Name::new("ada").unwrap()).to_string(), "0x6deceb532a82ef64");
 }

@@ -61,6 +61,7 @@ fn entry(command: Command) -> Entry {
         stamp: Timestamp::new(300),
         seed: 5,
         caller: Caller::LOCAL,
+        tenant: None,
         request: Some(RequestId { session: SessionId::new(1), sequence: 2, acknowledged: 1 }),
         command,
     }
@@ -117,7 +118,11 @@ fn commands() -> [Command; 25] {
         Command::Call(call.clone()),
         Command::Upload(upload),
         Command::Tick,
-        Command::Prepare(Prepare { txn: txn(), part: Transact::default() }),
+        Command::Prepare(Prepare {
+            txn: txn(),
+            part: Transact::default(),
+            owner: Default::default(),
+        }),
         Command::Decide(Decide {
             txn: txn(),
             decision: Decision::Abort,
@@ -174,7 +179,8 @@ fn commands() -> [Command; 25] {
 
 fn restored() -> RestoredPart {
     let (revision, due, lease) = (Revision::new(7), Timestamp::new(4), LeaseId::new(3));
-    let leases = vec![LeaseImage { lease, ttl_ms: 300, due, is_private: true }];
+    let leases =
+        vec![LeaseImage { lease, ttl_ms: 300, due, is_private: true, owner: Default::default() }];
     let record = Record {
         value: Value::try_from("v").unwrap(),
         version: Version::new(1),
@@ -189,6 +195,7 @@ fn restored() -> RestoredPart {
         leases,
         records,
         schedules,
+        deployers: vec![],
         is_last: true,
     }
 }
@@ -214,15 +221,15 @@ fn commit() -> Decision {
 
 #[test]
 fn entries_are_pinned() {
-    // form 1, stamp 300, seed 5, caller, session 1, sequence 2, acknowledged 1, then the command
-    let start = format!("01ac0205{}01010201", "00".repeat(32));
+    // form 1, stamp 300, seed 5, caller, no tenant, session 1, sequence 2, acknowledged 1, then the command
+    let start = format!("01ac0205{}0001010201", "00".repeat(32));
     let tails = [
         "00",
         "010b00016b0000016b010100016b020200016b030200016b040000017600016b0401010100016b0402020200016b0403030200016b0404000301016101016202000101610101620201030a0100016101760001000161017601010001610176020301000161017603ac0201010162010201620000016702ac0203030403010001",
         "020163000462616e6b016602010000000000",
         "03016e0177",
         "10",
-        "0bac02020900000000",
+        "0bac0202090000000000",
         "0cac020209010000",
         "15",
         "0f01ac020209",
@@ -241,7 +248,7 @@ fn entries_are_pinned() {
         "01000105ac020000",
         "0cac0202090000010304ac020000",
         "0dac0202090104010101ac02",
-        "1607090103ac02040101016b0176010506030001",
+        "1607090103ac0204010001016b017601050603000001",
     ];
     for (command, tail) in commands().into_iter().zip(tails) {
         let entry = entry(command);

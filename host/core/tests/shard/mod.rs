@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use aspen_core::access::Tenant;
 use aspen_core::apply::apply;
 use aspen_core::change::{Change, Image};
 use aspen_core::codec::decode;
@@ -83,6 +84,8 @@ pub struct Shard {
     pub router: ShardRouter,
     pub clock: u64,
     pub sequence: u64,
+    /// The principal of the next entries.
+    pub tenant: Option<Tenant>,
 }
 
 impl Shard {
@@ -92,7 +95,8 @@ impl Shard {
 
     pub fn of(shards: u16) -> Self {
         let router = ShardRouter::new(shards).unwrap();
-        let mut shard = Self { model: Model::new(), router, clock: 1_000, sequence: 0 };
+        let mut shard =
+            Self { model: Model::new(), router, clock: 1_000, sequence: 0, tenant: None };
         let opened = shard.entry(None, Command::OpenSession);
         assert_eq!(opened, Outcome::SessionOpened { session: SessionId::new(1) });
         let (name, bytes) = (Name::new("native").unwrap(), Bytes::from_static(NATIVE));
@@ -110,7 +114,7 @@ impl Shard {
         command: Command,
     ) -> Result<Outcome, HostError> {
         let (stamp, caller) = (Timestamp::new(self.clock), Caller::LOCAL);
-        let entry = Entry { stamp, seed: 1, caller, request, command };
+        let entry = Entry { stamp, seed: 1, caller, tenant: self.tenant.clone(), request, command };
         let before = (self.model.header().revision, self.records());
         let applied = apply(&mut self.model, &Native, ShardId::new(0), self.router, &entry)?;
         self.model.check();

@@ -2,11 +2,13 @@
 //!
 //! Promises a peer that is not admitted yet no more than one small window, one hello and a few
 //! seconds. Connections of nodes and of clients are counted apart, so that neither can use up the
-//! places of the other. A stranger is turned away as soon as its key is known, and a sender that cannot answer
+//! places of the other, and each tenant has a share of those of clients. A stranger is turned away as soon as its key is known, and a sender that cannot answer
 //! at its address gets at most half of the places for handshakes.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
 
+use aspen_core::ids::Owner;
 use iroh::{
     Endpoint,
     endpoint::{Connection, Incoming, IncomingAddr, RecvStream, SendStream, VarInt},
@@ -20,7 +22,13 @@ use tokio_real::{
 };
 use tracing::debug;
 
-use super::{close::CloseCode, handler_slot::HandlerSlot, serve, silent_dials::SilentDials};
+use super::{
+    close::CloseCode,
+    handler_slot::HandlerSlot,
+    lock::lock,
+    serve::{self, InFlight},
+    silent_dials::SilentDials,
+};
 use crate::frame::{
     Frame, FrameDecoder, FrameError, FrameKind, OutOfPlaceSnafu, PurposeSnafu, encode_frames,
 };
@@ -29,14 +37,17 @@ use crate::limits::{
     NODE_CONNECTIONS_MAX, REASON_BYTES_MAX, RECEIVE_WINDOW_BYTES,
 };
 use crate::peer::PeerId;
+use crate::pool::{PoolSlot, SharedPool};
 use crate::transport::{Handler, Origin, Purpose};
 
 /// Free places.
 #[derive(Debug)]
 struct Places {
     handshakes: Arc<Semaphore>,
-    nodes: Arc<Semaphore>,
-    clients: Arc<Semaphore>,
+    nodes: SharedPool,
+    clients: SharedPool,
+    /// The bounds that all connections of a tenant share.
+    tenants: Mutex<BTreeMap<Owner, Weak<InFlight>>>,
 }
 
 /// A connection that is turned away: code and reason.
@@ -92,12 +103,17 @@ async fn connection(
     };
     let from = Origin { id: PeerId::from_bytes(*connection.remote_id().as_bytes()), ip };
     let mut streams = None;
-    let admission = admit(&connection, &mut streams, from, &*handler, &places);
-    let admission = timeout(HELLO_TIMEOUT, admission).await;
+    // From here on the peer holds a slot of its own share, however long its hello takes.
+    let slot = places.take(&connection, from, &*handler);
     drop(handshake);
-    match (admission, streams) {
-        (Ok(Ok((purpose, decoder, _place))), Some((send, recv))) => {
-            let stream = serve::Stream { purpose, send, recv, decoder };
+    let welcomed = async {
+        let slot = slot?;
+        welcome(&connection, &mut streams, from, &*handler).await.map(|it| (it, slot))
+    };
+    match (timeout(HELLO_TIMEOUT, welcomed).await, streams) {
+        (Ok(Ok(((purpose, decoder), slot))), Some((send, recv))) => {
+            let tenant = places.in_flight(slot.owner());
+            let stream = serve::Stream { purpose, send, recv, decoder, tenant };
             serve::run(connection, stream, from, handler, silent_dials).await;
         }
         (admission, streams) => {
@@ -112,34 +128,26 @@ async fn connection(
     }
 }
 
-/// Asks the handler, reads the hello, finds a place and welcomes the peer. The streams stay with the
-/// caller for every result.
-async fn admit(
+/// Reads the hello and welcomes the peer. The streams stay with the caller for every result.
+async fn welcome(
     connection: &Connection,
     streams: &mut Option<(SendStream, RecvStream)>,
     from: Origin,
     handler: &dyn Handler,
-    places: &Places,
-) -> Result<(Purpose, FrameDecoder, OwnedSemaphorePermit), Rejection> {
-    let is_client = connection.alpn() == Purpose::Client.alpn();
-    let ask =
-        |purpose| handler.admit(from, purpose).map_err(|why| Rejection(CloseCode::Refused, why));
-    ask(if is_client { Purpose::Client } else { Purpose::Raft })?;
+) -> Result<(Purpose, FrameDecoder), Rejection> {
     let accepted = connection.accept_bi().await.map_err(|_| Rejection::gone())?;
     let (send, recv) = streams.insert(accepted);
     let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX);
     let purpose = read_hello(recv, &mut decoder, connection.alpn()).await?;
     if purpose == Purpose::Snapshot {
-        ask(purpose)?;
+        handler.admit(from, purpose).map_err(Rejection::refused)?;
     }
-    let place = places.of(purpose).clone().try_acquire_owned();
-    let place = place.map_err(|_| Rejection(CloseCode::Busy, "too many connections".to_owned()))?;
     connection.set_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES));
     decoder.set_limit(FRAME_BYTES_MAX);
     let welcome = Frame { id: 0, kind: FrameKind::Welcome, body: Default::default() };
     let welcome = &mut encode_frames([welcome]);
     send.write_all_chunks(welcome).await.map_err(|_| Rejection::gone())?;
-    Ok((purpose, decoder, place))
+    Ok((purpose, decoder))
 }
 
 async fn read_hello(
@@ -175,20 +183,47 @@ impl Places {
     fn new() -> Self {
         Self {
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
-            nodes: Arc::new(Semaphore::new(NODE_CONNECTIONS_MAX)),
-            clients: Arc::new(Semaphore::new(CLIENT_CONNECTIONS_MAX)),
+            nodes: SharedPool::new(NODE_CONNECTIONS_MAX),
+            clients: SharedPool::new(CLIENT_CONNECTIONS_MAX),
+            tenants: Mutex::default(),
         }
     }
 
-    fn of(&self, purpose: Purpose) -> &Arc<Semaphore> {
-        match purpose {
-            Purpose::Raft | Purpose::Snapshot => &self.nodes,
-            Purpose::Client => &self.clients,
+    /// Asks the handler about a peer, and takes a slot for its connection.
+    fn take(
+        &self,
+        connection: &Connection,
+        from: Origin,
+        handler: &dyn Handler,
+    ) -> Result<PoolSlot, Rejection> {
+        let is_client = connection.alpn() == Purpose::Client.alpn();
+        let purpose = if is_client { Purpose::Client } else { Purpose::Raft };
+        handler.admit(from, purpose).map_err(Rejection::refused)?;
+        let owner = if is_client { handler.owner(from.id) } else { Owner::ADMIN };
+        let slot = if is_client { &self.clients } else { &self.nodes }.take(owner);
+        let whose = if owner.is_admin() { "" } else { " for this principal's share" };
+        slot.ok_or_else(|| Rejection(CloseCode::Busy, format!("too many connections{whose}")))
+    }
+
+    /// Returns the bounds of a tenant; `None` for administrators and nodes.
+    fn in_flight(&self, owner: Owner) -> Option<Arc<InFlight>> {
+        if owner.is_admin() {
+            return None;
         }
+        let mut tenants = lock(&self.tenants);
+        tenants.retain(|_, bounds| bounds.strong_count() > 0);
+        let known = tenants.get(&owner).and_then(Weak::upgrade);
+        let bounds = known.unwrap_or_else(|| Arc::new(InFlight::of_tenant()));
+        tenants.insert(owner, Arc::downgrade(&bounds));
+        Some(bounds)
     }
 }
 
 impl Rejection {
+    fn refused(reason: String) -> Self {
+        Self(CloseCode::Refused, reason)
+    }
+
     /// Returns the code for a peer that went by itself; the code reaches no peer.
     fn gone() -> Self {
         Self(CloseCode::Closing, "gone".to_owned())

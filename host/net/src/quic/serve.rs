@@ -24,7 +24,9 @@ use super::{
 };
 use crate::error::NoReplyCause;
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
-use crate::limits::{BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX};
+use crate::limits::{
+    BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX, TENANT_BYTES_MAX, TENANT_REQUESTS_MAX,
+};
 use crate::transport::{Handler, Origin, Purpose};
 
 /// A stream whose dialling end is admitted.
@@ -34,7 +36,19 @@ pub(super) struct Stream {
     pub send: SendStream,
     pub recv: RecvStream,
     pub decoder: FrameDecoder,
+    /// The bounds that the stream shares with the other streams of its tenant.
+    pub tenant: Option<Arc<InFlight>>,
 }
+
+/// Bounds on the number and the bytes of requests in flight.
+#[derive(Debug)]
+pub(super) struct InFlight {
+    requests: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+}
+
+/// One request's part of an [`InFlight`].
+type Permits = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
 /// The state that all requests of one stream share.
 struct StreamState {
@@ -42,8 +56,8 @@ struct StreamState {
     purpose: Purpose,
     handler: Arc<dyn Handler>,
     outbox: Outbox,
-    places: Arc<Semaphore>,
-    room: Arc<Semaphore>,
+    in_flight: InFlight,
+    tenant: Option<Arc<InFlight>>,
 }
 
 /// Why serving ended.
@@ -66,14 +80,14 @@ pub(super) async fn run(
     silent_dials: SilentDials,
 ) {
     let connection = CloseOnDrop(connection);
-    let Stream { purpose, mut send, mut recv, decoder } = stream;
+    let Stream { purpose, mut send, mut recv, decoder, tenant } = stream;
     let stream_state = Arc::new(StreamState {
         from,
         purpose,
         handler,
         outbox: Outbox::new(),
-        places: Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)),
-        room: Arc::new(Semaphore::new(STREAM_BYTES_MAX)),
+        in_flight: InFlight::new(REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX),
+        tenant,
     });
     let mut writer = JoinSet::new();
     let writing = stream_state.clone();
@@ -135,11 +149,7 @@ async fn read(
 }
 
 /// Handles one request and queues its reply. The place is free when the reply is queued.
-async fn answer(
-    stream_state: Arc<StreamState>,
-    frame: Frame,
-    place: (OwnedSemaphorePermit, OwnedSemaphorePermit),
-) {
+async fn answer(stream_state: Arc<StreamState>, frame: Frame, place: (Permits, Option<Permits>)) {
     let Frame { id, body, .. } = frame;
     let handling =
         async { stream_state.handler.handle(stream_state.from, stream_state.purpose, body).await };
@@ -151,7 +161,8 @@ async fn answer(
         Err(_) => failure(NoReplyCause::HandlerFailed),
     };
     if let Some(room) = stream_state.outbox.room(body.len()).await {
-        let is_alone = stream_state.places.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
+        let is_alone =
+            stream_state.in_flight.requests.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
         stream_state.outbox.push(Frame { id, kind, body }, room, is_alone);
     }
     drop(place);
@@ -163,9 +174,30 @@ fn failure(cause: NoReplyCause) -> (FrameKind, Bytes) {
 
 impl StreamState {
     /// Waits for a place among the requests in flight and for room for the body.
-    async fn place(&self, bytes: usize) -> Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)> {
-        let place = self.places.clone().acquire_owned().await.ok()?;
-        Some((place, self.room.clone().acquire_many_owned(share(bytes)).await.ok()?))
+    async fn place(&self, bytes: usize) -> Option<(Permits, Option<Permits>)> {
+        let own = self.in_flight.acquire(bytes).await?;
+        match &self.tenant {
+            Some(tenant) => Some((own, Some(tenant.acquire(bytes).await?))),
+            None => Some((own, None)),
+        }
+    }
+}
+
+impl InFlight {
+    pub fn of_tenant() -> Self {
+        Self::new(TENANT_REQUESTS_MAX, TENANT_BYTES_MAX)
+    }
+
+    fn new(requests: usize, bytes: usize) -> Self {
+        Self {
+            requests: Arc::new(Semaphore::new(requests)),
+            bytes: Arc::new(Semaphore::new(bytes)),
+        }
+    }
+
+    async fn acquire(&self, bytes: usize) -> Option<Permits> {
+        let request = self.requests.clone().acquire_owned().await.ok()?;
+        Some((request, self.bytes.clone().acquire_many_owned(share(bytes)).await.ok()?))
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::across::{Action, Coordinator, CoordinatorReply, Event};
-use aspen_core::ids::{Caller, RequestId, ShardId, Timestamp, TxnId};
+use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp, TxnId};
 use aspen_core::protocol::Command;
 use aspen_core::two_phase::Decision;
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use crate::replica::ReplicaError;
 #[derive(Clone, Copy)]
 pub struct Requester {
     pub caller: Caller,
+    pub owner: Owner,
     pub request: RequestId,
 }
 
@@ -102,7 +103,7 @@ impl Attempt {
     ) -> Result<(Bytes, Timestamp), ReplicaError> {
         let home = find(&self.node, shard);
         let home = home.map_err(|refused| ReplicaError::Stopped(refused.to_string()))?;
-        let Requester { caller, request } = self.requester;
+        let Requester { caller, request, .. } = self.requester;
         let outcome = home.propose(home.encoded_entry(caller, Some(request), command)).await?;
         Ok((outcome, home.reader.entry_time()))
     }

@@ -16,12 +16,11 @@ use std::sync::Arc;
 use aspen_core::across::Split;
 use aspen_core::codec::{decode, encode};
 use aspen_core::function::{Call, CallEnd, CallResult};
-use aspen_core::ids::{Caller, RequestId, ShardId};
+use aspen_core::ids::ShardId;
 use aspen_core::protocol::{ErrorReply, Outcome, Response};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{ConflictError, Operation, Read, Transact};
 use aspen_core::two_phase::{CommitReply, FunctionRun};
-use aspen_net::PeerId;
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -44,12 +43,10 @@ use crate::limits::ACROSS_WAIT;
 /// waits for no transaction.
 pub async fn call(
     node: &Arc<NodeContext>,
-    from: PeerId,
+    requester: Requester,
     shard: ShardId,
-    request: RequestId,
     call: Call,
 ) -> Result<Response, ErrorReply> {
-    let requester = Requester { caller: Caller::new(*from.as_bytes()), request };
     let outcome = match try_call(node, shard, &requester, &call).await {
         Ok(outcome) => outcome,
         Err(CallFailure::Refusal(refusal)) => encode(&Outcome::Refused(refusal)),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_core::across::{Need, ReadAhead};
-use aspen_core::apply::{call_in_scope, resolve};
+use aspen_core::apply::{Resolved, call_in_scope, resolve};
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::function::{Call, CallInput, CallResult};
 use aspen_core::ids::{Caller, ComponentHash, Revision, ShardId, Timestamp};
@@ -66,15 +66,16 @@ pub async fn run(
     caller: Caller,
     call: &Call,
 ) -> Result<CompleteRun, CallFailure> {
-    let (component, code, header) = resolved(home, call).await?;
+    let (resolved, code, header) = resolved(home, call).await?;
+    let component = resolved.component;
     let mut known = ReadAhead::new(component, code);
     let seed = rand::random();
-    let mut clock = CallClock { time: home.now(), covered: BTreeMap::new() };
-    // The commit must not be earlier than the call's time, even if the machine's clock steps back.
-    home.follow(clock.time);
+    // The commit must not be earlier than the call's time.
+    let mut clock = CallClock { time: home.fix_now(), covered: BTreeMap::new() };
     // Each round adds a read, and `ReadAhead` refuses more reads than a transaction may have.
     loop {
         let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
+        let resolved = resolved.clone();
         let work = move || {
             let input = CallInput {
                 component,
@@ -91,7 +92,7 @@ pub async fn run(
                 profile: header.profile,
             };
             let begun = Instant::now();
-            let result = call_in_scope(&*functions, &known, &input, &own);
+            let result = call_in_scope(&*functions, &known, &input, &own, resolved.deployer(&own));
             let fuel = result.as_ref().ok().map(|result| result.fuel);
             ((result, begun.elapsed(), known), fuel)
         };
@@ -139,16 +140,12 @@ impl CallClock {
 /// Returns the component that the call names, its code, and the header of the state that says so.
 /// The replica waits for the uploads before the call: a replica that has just begun to lead may
 /// still have to apply them, and a call refused as unknown is not looked at again.
-async fn resolved(
-    home: &Replica,
-    call: &Call,
-) -> Result<(ComponentHash, Bytes, Header), CallFailure> {
+async fn resolved(home: &Replica, call: &Call) -> Result<(Resolved, Bytes, Header), CallFailure> {
     home.ready(Consistency::Linearizable).await.map_err(ErrorReply::from)?;
     let found = home.reader.read(|view, header| {
-        let component = resolve(view, &call.component, &call.key)?;
-        let Some(component) = component else { return Ok(None) };
-        let code = view.components().component(&component)?;
-        Ok::<_, HostError>(code.map(|code| (component, code, header)))
+        let Some(resolved) = resolve(view, &call.component, &call.key)? else { return Ok(None) };
+        let code = view.components().component(&resolved.component)?;
+        Ok::<_, HostError>(code.map(|code| (resolved, code, header)))
     });
     Ok(found.map_err(failed)?.ok_or(Refusal::ComponentUnknown)?)
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use aspen_core::across::{Coordinator, CoordinatorReply, Split};
 use aspen_core::codec::{decode, encode};
-use aspen_core::ids::{Caller, RequestId, ShardId, TxnId};
+use aspen_core::ids::{ShardId, TxnId};
 use aspen_core::protocol::{Command, ErrorReply, Outcome, Response};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Transact;
 use aspen_core::two_phase::CommitReply;
-use aspen_net::{Backoff, PeerId};
+use aspen_net::Backoff;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -27,9 +27,8 @@ use crate::limits::ACROSS_WAIT;
 /// coordinator's.
 pub async fn transact(
     node: &Arc<NodeContext>,
-    from: PeerId,
+    requester: Requester,
     shard: ShardId,
-    request: RequestId,
     transact: &Transact,
 ) -> Result<Response, ErrorReply> {
     let split = match Split::new(&node.router(), transact) {
@@ -41,7 +40,6 @@ pub async fn transact(
         let reason = format!("the transaction is not one of {shard} and others");
         return Err(ErrorReply::Invalid { reason });
     }
-    let requester = Requester { caller: Caller::new(*from.as_bytes()), request };
     let until = Instant::now() + ACROSS_WAIT;
     let outcome = commit(node, shard, &requester, &split, None, until).await?;
     Ok(Response::Outcome(conclude(node, shard, &requester, outcome).await?))
@@ -63,7 +61,7 @@ pub async fn conclude(
         _ => None,
     };
     let Some(told) = nothing_done else { return Ok(outcome) };
-    let Requester { caller, request } = *requester;
+    let Requester { caller, request, .. } = *requester;
     let command = Command::Conclude(Box::new(told));
     let home = led(node, shard)?;
     Ok(home.propose(home.encoded_entry(caller, Some(request), command)).await?)
@@ -83,7 +81,8 @@ pub async fn commit(
         let home = led(node, shard)?;
         let txn = TxnId { begun: home.now(), coordinator: shard, nonce: rand::random() };
         let (reply, replied) = oneshot::channel();
-        let coordinator = Coordinator::new(txn, split.clone(), answer.clone());
+        let coordinator =
+            Coordinator::new(txn, split.clone(), answer.clone()).owned_by(requester.owner);
         let guard = node.attempts().begin(txn).await;
         let attempt = Attempt { node: node.clone(), guard, requester: *requester };
         tokio::spawn(attempt.drive(coordinator, reply));

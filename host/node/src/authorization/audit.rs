@@ -97,7 +97,11 @@ fn event(node: &NodeContext, from: Origin, what: &str) -> AuditEvent {
     AuditEvent {
         time: Timestamp::new(node.clock().now_ms()),
         node: node.id(),
-        by: principal.map_or_else(|| from.id.to_string(), |principal| principal.name.to_string()),
+        by: match (principal, node.access().operated_by(from.id)) {
+            (Some(principal), _) => principal.name.to_string(),
+            (None, Some((operated, _))) => format!("ticket of {operated}"),
+            (None, None) => from.id.to_string(),
+        },
         from: from.ip.map(|ip| ip.to_string()),
         what,
         count: 1,

@@ -13,34 +13,30 @@ use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::protocol::{Command, ErrorReply, Request, Response};
 use aspen_core::transaction::{Operation, Read};
 
-use crate::context::{KnownClient, Meter, NodeContext};
+use crate::context::{Meter, NodeContext};
 use crate::limits::BUDGETS_MAX;
 use crate::system;
 
 /// The key of the budgets of prefixes in the system group.
 pub const BUDGETS_KEY: &str = "budgets";
 
-/// Fails while a client is over its budget. Requests that keep a client alive cost little and are always done.
-pub fn check_client(client: &KnownClient, request: &Request) -> Result<(), ErrorReply> {
-    let keeps_alive = |operation: &Operation| matches!(operation, Operation::KeepAlive(_));
-    let is_free = match request {
-        Request::Cluster | Request::Write { command: Command::OpenSession, .. } => true,
-        Request::Write { command: Command::Transact(it), .. } => {
-            it.reads.is_empty() && it.operations().all(keeps_alive)
-        }
-        _ => false,
-    };
-    if is_free { Ok(()) } else { must_have_units(&client.meter) }
+/// Returns the meters of the prefixes that a request counts for.
+pub fn of_request(node: &NodeContext, request: &Request) -> Vec<Arc<Meter>> {
+    node.budgets().meters(|prefix| names(request, prefix))
 }
 
-/// Fails while a prefix of the request is over its budget. Returns the meters that count the request.
-pub fn check_prefixes(
-    node: &NodeContext,
-    request: &Request,
-) -> Result<Vec<Arc<Meter>>, ErrorReply> {
-    let meters = node.budgets().meters(|prefix| names(request, prefix));
-    meters.iter().try_for_each(|meter| must_have_units(meter))?;
-    Ok(meters)
+/// Returns the meters of the prefixes that a call counts for.
+pub fn of_call(node: &NodeContext, call: &Call) -> Vec<Arc<Meter>> {
+    node.budgets().meters(|prefix| reaches(call, prefix))
+}
+
+/// Takes `units` from each meter, or from none.
+pub async fn admit(meters: &[Arc<Meter>], units: u64) -> Result<(), ErrorReply> {
+    for (taken, meter) in meters.iter().enumerate() {
+        let refund = |_: &ErrorReply| meters[..taken].iter().for_each(|it| it.refund(units));
+        meter.admit(units).await.inspect_err(refund)?;
+    }
+    Ok(())
 }
 
 /// Sets or removes the budget of a prefix.
@@ -76,10 +72,13 @@ pub fn look(node: &NodeContext) {
     }
 }
 
-fn must_have_units(meter: &Meter) -> Result<(), ErrorReply> {
-    let Some(wait) = meter.must_wait() else { return Ok(()) };
-    let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
-    Err(ErrorReply::OverBudget { wait_ms })
+/// Returns true if a call counts for a prefix. A caller chooses the key freely, and needs no
+/// permission for it, so the key scope decides where there is one.
+fn reaches(call: &Call, prefix: &Pattern) -> bool {
+    let has_key = call.key.as_bytes().starts_with(prefix.begin());
+    call.scope.keys.as_ref().map_or(has_key, |scope| {
+        scope.iter().any(|keys| prefix.includes(keys) || has_key && keys.includes(prefix))
+    })
 }
 
 /// Returns true if a request names a key of the prefix, or a range inside of the prefix.
@@ -97,13 +96,6 @@ fn names(request: &Request, prefix: &Pattern) -> bool {
         Operation::Write(write) => has(write.key()),
         _ => false,
     };
-    // A caller chooses the key freely, and needs no permission for it.
-    let reaches = |call: &Call| match &call.scope.keys {
-        None => has(&call.key),
-        Some(reach) => reach
-            .iter()
-            .any(|keys| prefix.includes(keys) || has(&call.key) && keys.includes(prefix)),
-    };
     match request {
         Request::Get { keys, .. } => keys.iter().any(has),
         Request::Scan(scan) => covers(&scan.range),
@@ -114,9 +106,9 @@ fn names(request: &Request, prefix: &Pattern) -> bool {
             transact.reads.iter().any(reads) || transact.operations().any(touches)
         }
         Request::Write { command: Command::Call(call), .. } | Request::CallAcross { call, .. } => {
-            reaches(call)
+            reaches(call, prefix)
         }
-        Request::Query(query) | Request::QueryPast { query, .. } => reaches(&query.call),
+        Request::Query(query) | Request::QueryPast { query, .. } => reaches(&query.call, prefix),
         _ => false,
     }
 }

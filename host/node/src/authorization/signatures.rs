@@ -75,7 +75,9 @@ fn must_have_publisher(
         if publishers.iter().any(|(_, key)| signatures.iter().any(|it| it.publisher == *key)) {
             return Ok(());
         }
-        let publishers = publishers.into_iter().map(|(name, _)| name.clone()).collect();
+        let mut publishers: Vec<Name> =
+            publishers.iter().map(|(name, _)| (*name).clone()).collect();
+        publishers.dedup();
         Err(ErrorReply::Unsigned { name: name.clone(), publishers })
     })
 }

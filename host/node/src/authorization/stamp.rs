@@ -1,7 +1,7 @@
 //! Sets the scope of each call: its key scope, its principal and the tag rule.
 //!
 //! Guarantees that the scope is what this node's access list and settings say, whatever the client
-//! sent. A schedule keeps the scope with which it was created. Out of scope: enforcement, which is
+//! sent. A schedule gets its scope again for each run. Out of scope: enforcement, which is
 //! part of the state machine (`aspen_core::apply`).
 
 use aspen_core::function::{Call, CallScope};
@@ -21,6 +21,15 @@ pub fn stamp(node: &NodeContext, principal: Option<&CallerPrincipal>, request: &
         Request::Query(query) | Request::QueryPast { query, .. } => &mut query.call,
         _ => return,
     };
+    call.scope = CallScope { single_tag, ..scope_of(node, principal, call) };
+}
+
+/// Returns the scope of a call by the present access list, with the tag rule that the call has.
+pub fn scope_of(node: &NodeContext, principal: Option<&CallerPrincipal>, call: &Call) -> CallScope {
     let keys = node.access().grants().read(|list| list.reach(call.component.name()?));
-    call.scope = CallScope { keys, principal: principal.cloned().map(Box::new), single_tag };
+    CallScope {
+        keys,
+        principal: principal.cloned().map(Box::new),
+        single_tag: call.scope.single_tag,
+    }
 }

@@ -15,14 +15,23 @@
 //! until its own map is as new.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
+use aspen_core::ids::{Caller, NodeId};
 use aspen_net::{Address, PeerAddr, PeerId, Purpose};
 use tokio::sync::Notify;
 
 use super::grants::Grants;
 use crate::folder::Identity;
 use crate::peer::{PlacementMap, parse_address};
+
+/// The key of the ticket in the directory of each node that ever joined.
+pub type Operators = BTreeMap<NodeId, Caller>;
+
+/// Returns the text with which members refuse the ticket of a removed node.
+pub fn removal_notice(node: NodeId) -> String {
+    format!("this is the ticket of node {node}, which was removed from the cluster")
+}
 
 /// The lists, as of now.
 pub struct Access {
@@ -32,7 +41,12 @@ pub struct Access {
     grants: Grants,
     /// The key of an operator who has the node's disk: an administrator of this node alone.
     rescuer: Option<PeerId>,
+    /// The key of the ticket in this node's own directory.
+    own_operator: Option<PeerId>,
+    /// The node of each operator's key, and whether that node is a member.
+    operators: RwLock<BTreeMap<PeerId, (NodeId, bool)>>,
     members: RwLock<MemberLists>,
+    members_changed: Notify,
     /// An unknown node wants to get in.
     stranger: Arc<Notify>,
 }
@@ -86,7 +100,37 @@ impl Access {
         let founders = Members::at(identity.peers.iter().cloned());
         let (grants, rescuer) = (Grants::new(identity.clients.iter().copied()), identity.rescuer);
         let (own, members, stranger) = (identity.address, RwLock::default(), Default::default());
-        Self { own, founders, grants, rescuer, members, stranger }
+        let (own_operator, (operators, members_changed)) = (identity.operator, Default::default());
+        Self {
+            own,
+            founders,
+            grants,
+            rescuer,
+            own_operator,
+            operators,
+            members,
+            members_changed,
+            stranger,
+        }
+    }
+
+    /// Replaces the operators. [`Self::set_members`] must follow.
+    pub fn set_operators(&self, operators: Operators, map: &PlacementMap) {
+        let entry = |(node, key): (NodeId, Caller)| {
+            (PeerId::from_bytes(*key.as_bytes()), (node, !map.placement.has_removed(node)))
+        };
+        *self.operators.write().unwrap_or_else(PoisonError::into_inner) =
+            operators.into_iter().map(entry).collect();
+    }
+
+    /// Returns the node whose ticket has this key, and whether that node is a member.
+    pub fn operated_by(&self, key: PeerId) -> Option<(NodeId, bool)> {
+        self.operators.read().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
+    }
+
+    /// Returns true for the key of a member.
+    pub fn is_member(&self, key: PeerId) -> bool {
+        self.current(|members| members.find(key).is_some())
     }
 
     /// Replaces the members that this node's own map gives.
@@ -94,6 +138,7 @@ impl Access {
         let mut lists = self.members.write().expect("no panic while the lock is held");
         lists.own = members;
         self.forget_moves(&mut lists);
+        self.members_changed.notify_waiters();
     }
 
     /// Takes the members that another member names, if they are the latest.
@@ -102,6 +147,7 @@ impl Access {
         if members.epoch > lists.told.epoch {
             lists.told = members;
             self.forget_moves(&mut lists);
+            self.members_changed.notify_waiters();
         }
     }
 
@@ -163,30 +209,43 @@ impl Access {
     }
 
     /// Returns true for a key that may do everything, whatever the access list says: that of a node, or of an operator
-    /// who has this node's disk.
+    /// who has a member's disk.
     pub fn is_trusted(&self, from: PeerId) -> bool {
-        let is_member = || self.current(|members| members.find(from).is_some());
-        from == self.own.id || self.rescuer == Some(from) || is_member()
+        let is_local =
+            from == self.own.id || [self.rescuer, self.own_operator].contains(&Some(from));
+        is_local || self.is_member(from) || self.operated_by(from).is_some_and(|(_, is_in)| is_in)
     }
 
-    /// Waits until a client must go, for its permissions change. It may come again.
-    pub async fn dismissed(&self, from: PeerId) {
-        match self.is_trusted(from) {
-            true => std::future::pending().await,
-            false => self.grants.changed(from).await,
+    /// Waits until a peer must disconnect, because its permissions change or it is no member any
+    /// more. It may connect again.
+    pub async fn dismissed(&self, from: PeerId, purpose: Purpose) {
+        let lasts = || match purpose {
+            Purpose::Client => self.is_trusted(from),
+            Purpose::Raft | Purpose::Snapshot => self.is_member(from),
+        };
+        if purpose == Purpose::Client && !lasts() {
+            return self.grants.changed(from).await;
+        }
+        loop {
+            // From here on no change is missed.
+            let changed = self.members_changed.notified();
+            if !lasts() {
+                return;
+            }
+            changed.await;
         }
     }
 
     /// Returns an error for the other side unless `from` may open a stream.
     pub fn admit(&self, from: PeerId, purpose: Purpose) -> Result<(), String> {
-        let is_member = || self.current(|members| members.find(from).is_some());
         let is_client = || self.grants.find(from).is_some() || self.is_trusted(from);
         match purpose {
             Purpose::Client if is_client() => Ok(()),
-            Purpose::Client => {
-                Err(format!("key {from} is not a client of this cluster; ask for a ticket"))
-            }
-            Purpose::Raft | Purpose::Snapshot if is_member() => Ok(()),
+            Purpose::Client => Err(match self.operated_by(from) {
+                Some((node, _)) => removal_notice(node),
+                None => format!("key {from} is not a client of this cluster; ask for a ticket"),
+            }),
+            Purpose::Raft | Purpose::Snapshot if self.is_member(from) => Ok(()),
             Purpose::Raft | Purpose::Snapshot => {
                 self.stranger.notify_one();
                 Err(format!("key {from} is not a node of this cluster"))
@@ -197,7 +256,6 @@ impl Access {
 
 #[cfg(test)]
 mod tests {
-    use aspen_core::ids::NodeId;
     use aspen_core::placement::Placement;
 
     use super::*;

@@ -24,7 +24,7 @@ impl Budgets {
             return;
         }
         let with_meter = |(prefix, units): (Pattern, NonZeroU32)| {
-            let budget = Some(units.get());
+            let budget = Some(units);
             let same = copy.1.get(&prefix).filter(|meter| meter.budget == budget).cloned();
             (prefix, same.unwrap_or_else(|| Arc::new(Meter::new(budget))))
         };

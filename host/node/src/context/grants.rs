@@ -11,16 +11,17 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, Weak};
 
-use aspen_core::access::{AccessList, Grant, Principal};
-use aspen_core::ids::{Caller, CallerPrincipal, Name};
+use aspen_core::access::{AccessList, Principal};
+use aspen_core::ids::{Caller, CallerPrincipal, Name, Owner};
 use aspen_core::protocol::ClientUsage;
 use aspen_net::PeerId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::usage::KnownClient;
+use super::usage::{Account, KnownClient};
 use crate::limits::ACCESS_AGE_MAX;
 
 /// The permissions of clients.
@@ -45,7 +46,7 @@ impl Grants {
     /// The grants before there is a list: `clients` may do everything.
     pub fn new(clients: impl IntoIterator<Item = PeerId>) -> Grants {
         let by_key = clients.into_iter();
-        let by_key = by_key.map(|key| (key, Arc::new(KnownClient::new(Grant::admin())))).collect();
+        let by_key = by_key.map(|key| (key, Arc::new(KnownClient::founder()))).collect();
         let held = watch::Sender::new(HeldGrants { epoch: 0, by_key, list: AccessList::default() });
         Grants {
             held,
@@ -65,17 +66,30 @@ impl Grants {
         self.held.borrow().by_key.get(&key).cloned()
     }
 
+    /// Returns the present key of a principal, with its permissions.
+    pub fn find_named(&self, name: &Name) -> Option<Arc<KnownClient>> {
+        let held = self.held.borrow();
+        held.by_key.get(&peer(held.list.principals.get(name)?.key)).cloned()
+    }
+
     /// Returns the use that each client has made of this node.
     pub fn usage(&self) -> Vec<ClientUsage> {
-        self.held.borrow().by_key.iter().map(|(key, client)| client.counts(caller(*key))).collect()
+        if self.epoch() > 0 {
+            return self.named_usage().into_iter().map(|(_, usage)| usage).collect();
+        }
+        let held = self.held.borrow();
+        held.by_key
+            .iter()
+            .map(|(key, it)| it.account.counts(Caller::new(*key.as_bytes())))
+            .collect()
     }
 
     /// Returns the use that each principal has made of this node.
     pub fn named_usage(&self) -> Vec<(Name, ClientUsage)> {
         let held = self.held.borrow();
         let counts = |(name, principal): (&Name, &Principal)| {
-            let client = held.by_key.get(&PeerId::from_bytes(*principal.key.as_bytes()))?;
-            Some((name.clone(), client.counts(principal.key)))
+            let client = held.by_key.get(&peer(principal.key))?;
+            Some((name.clone(), client.account.counts(principal.key)))
         };
         held.list.principals.iter().filter_map(counts).collect()
     }
@@ -94,22 +108,29 @@ impl Grants {
             }
             let (mut by_key, mut before) = (BTreeMap::new(), std::mem::take(&mut held.by_key));
             for (name, principal) in &list.principals {
-                let key = PeerId::from_bytes(*principal.key.as_bytes());
-                let grant = list.grant(principal);
                 let named = CallerPrincipal { name: name.clone(), roles: principal.roles.clone() };
-                // The first list gives founders their names, and sends nobody away.
-                let is_named =
-                    |client: &KnownClient| client.principal.get().is_none_or(|it| *it == named);
-                let grant = match before.remove(&key) {
-                    Some(same) if same.grant == grant && is_named(&same) => same,
-                    Some(other) => {
-                        replaced.push(Arc::downgrade(&other));
-                        Arc::new(KnownClient::new(grant))
-                    }
-                    None => Arc::new(KnownClient::new(grant)),
-                };
-                grant.principal.get_or_init(|| named);
-                by_key.insert(key, grant);
+                let account = account_of(principal, &before);
+                for (key, until) in principal.keys() {
+                    let mut grant = list.grant(principal);
+                    grant.until = until;
+                    // The first list gives founders their names, and disconnects nobody.
+                    let is_same = |client: &KnownClient| {
+                        client.grant == grant
+                            && client.principal.get().is_none_or(|it| *it == named)
+                    };
+                    let client = match before.remove(&peer(key)) {
+                        Some(same) if is_same(&same) => same,
+                        other => {
+                            replaced.extend(other.as_ref().map(Arc::downgrade));
+                            let owner =
+                                if grant.is_admin() { Owner::ADMIN } else { Owner::of(name) };
+                            let (principal, account) = (Default::default(), account.clone());
+                            Arc::new(KnownClient { grant, owner, principal, account })
+                        }
+                    };
+                    client.principal.get_or_init(|| named.clone());
+                    by_key.insert(peer(key), client);
+                }
             }
             replaced.extend(before.values().map(Arc::downgrade));
             *held = HeldGrants { epoch, by_key, list: list.clone() };
@@ -151,6 +172,14 @@ impl Grants {
     }
 }
 
-fn caller(key: PeerId) -> Caller {
-    Caller::new(*key.as_bytes())
+/// Returns the account that a principal has so far, or a new one if its budget has changed.
+fn account_of(principal: &Principal, before: &BTreeMap<PeerId, Arc<KnownClient>>) -> Arc<Account> {
+    let budget = principal.budget.and_then(NonZeroU32::new);
+    let known = principal.keys().find_map(|(key, _)| before.get(&peer(key)));
+    let kept = known.map(|client| client.account.clone()).filter(|it| it.meter.budget == budget);
+    kept.unwrap_or_else(|| Arc::new(Account::new(budget)))
+}
+
+fn peer(key: Caller) -> PeerId {
+    PeerId::from_bytes(*key.as_bytes())
 }

@@ -1,36 +1,63 @@
-//! The use that a client or a prefix makes of this node, and the budget that bounds it.
+//! The use that a principal or a prefix makes of this node, and the token bucket that bounds it.
 //!
-//! A token bucket: units flow in with time, up to those of a second, and each request takes what it has cost. The cost is known
-//! afterwards, so the bucket may go below zero, and a request of any size passes once. Promises that a client over its budget
-//! costs the node a look at the bucket. Leaves out other nodes: each has a bucket of its own.
+//! ```text
+//! request -> waits in line until the bucket has units -> takes its known cost -> runs -> pays the rest
+//!            after BUDGET_WAIT: refused, at no cost
+//! ```
+//!
+//! The bucket may go below zero, so a request of any size passes once. Guarantees that a client
+//! over its budget runs at its budget. Out of scope: other nodes, which have their own buckets, and
+//! the costs (`aspen_core::cost`).
 
-use std::sync::{Mutex, OnceLock};
+use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use aspen_core::access::Grant;
-use aspen_core::ids::{Caller, CallerPrincipal};
+use aspen_core::ids::{Caller, CallerPrincipal, Owner};
 use aspen_core::key::Pattern;
-use aspen_core::protocol::{BudgetUsage, ClientUsage};
-use tokio::time::Instant;
+use aspen_core::protocol::{BudgetUsage, ClientUsage, ErrorReply};
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout};
 
-/// Bytes of requests and answers that count as a unit.
-const UNIT_BYTES: u64 = 4096;
+use crate::limits::{
+    BUDGET_BURST, BUDGET_WAIT, LARGE_RESPONSE_BYTES, TENANT_RESPONSE_BYTES_MAX, UPKEEP_UNITS_MIN,
+};
 
-/// Fuel that counts as a unit.
-const UNIT_FUEL: u64 = 1_000_000;
-
-/// A client of the access list.
+/// One key of the access list.
 pub struct KnownClient {
     pub grant: Grant,
+    pub owner: Owner,
     /// Empty before there is a list.
     pub principal: OnceLock<CallerPrincipal>,
-    pub meter: Meter,
+    pub account: Arc<Account>,
 }
 
-/// Counts work, and bounds it.
+/// The state that both keys of a principal share on this node.
+pub struct Account {
+    pub meter: Meter,
+    /// For the requests of [`aspen_core::cost::is_upkeep`].
+    pub upkeep: Meter,
+    /// Held while an upload is checked, so that a tenant has one place in the compiler's queue.
+    pub uploading: tokio::sync::Mutex<()>,
+    pub denied: AtomicU64,
+    connections: AtomicU64,
+    response_bytes: AtomicUsize,
+}
+
+/// Counts a connection until it is dropped.
+pub struct OpenConnection(Arc<Account>);
+
+/// A response that counts for its tenant until the transport drops it.
+struct HeldResponse(Bytes, Arc<Account>);
+
+/// Counts work, and bounds its rate.
 pub struct Meter {
-    /// Units a second; `None`: any number.
-    pub budget: Option<u32>,
+    /// Units per second; `None`: any number.
+    pub budget: Option<NonZeroU32>,
+    /// The line of waiting requests: tokio's mutex is fair.
+    line: tokio::sync::Mutex<()>,
     usage: Mutex<Usage>,
 }
 
@@ -38,109 +65,214 @@ pub struct Meter {
 struct Usage {
     requests: u64,
     units: u64,
-    denied: u64,
     over_budget: u64,
     /// The units in the bucket, and the time when they were counted.
     bucket: Option<(f64, Instant)>,
 }
 
 impl KnownClient {
-    /// Begins to count.
-    pub fn new(grant: Grant) -> KnownClient {
-        KnownClient { meter: Meter::new(grant.budget), grant, principal: OnceLock::new() }
+    /// Returns an administrator of a cluster without an access list.
+    pub fn founder() -> KnownClient {
+        let (grant, account) = (Grant::admin(), Arc::new(Account::new(None)));
+        KnownClient { grant, owner: Owner::ADMIN, principal: OnceLock::new(), account }
+    }
+}
+
+impl Account {
+    pub fn new(budget: Option<NonZeroU32>) -> Account {
+        let upkeep = budget.and_then(|budget| NonZeroU32::new(budget.get().max(UPKEEP_UNITS_MIN)));
+        let (meter, upkeep) = (Meter::new(budget), Meter::new(upkeep));
+        let (uploading, denied, connections, response_bytes) = Default::default();
+        Account { meter, upkeep, uploading, denied, connections, response_bytes }
     }
 
-    /// Returns the counts.
+    /// Returns the counts, under the principal's present key.
     pub fn counts(&self, key: Caller) -> ClientUsage {
-        let Usage { requests, units, denied, over_budget, .. } = *self.meter.usage();
-        ClientUsage { key, requests, units, denied, over_budget }
+        let (own, upkeep) = (self.meter.usage(), self.upkeep.usage());
+        ClientUsage {
+            key,
+            requests: own.requests + upkeep.requests,
+            units: own.units + upkeep.units,
+            connections: self.connections.load(Ordering::Relaxed),
+            denied: self.denied.load(Ordering::Relaxed),
+            over_budget: own.over_budget + upkeep.over_budget,
+        }
+    }
+
+    pub fn connect(self: &Arc<Self>) -> OpenConnection {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        OpenConnection(self.clone())
+    }
+
+    /// Counts a response until it is sent. Returns `None` if the tenant has too many unsent bytes.
+    pub fn hold(self: &Arc<Self>, response: Bytes) -> Option<Bytes> {
+        if response.len() < LARGE_RESPONSE_BYTES {
+            return Some(response);
+        }
+        let before = self.response_bytes.fetch_add(response.len(), Ordering::Relaxed);
+        let held = HeldResponse(response, self.clone());
+        (before < TENANT_RESPONSE_BYTES_MAX).then(|| Bytes::from_owner(held))
+    }
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl AsRef<[u8]> for HeldResponse {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for HeldResponse {
+    fn drop(&mut self) {
+        self.1.response_bytes.fetch_sub(self.0.len(), Ordering::Relaxed);
     }
 }
 
 impl Meter {
     /// Begins with a full bucket.
-    pub fn new(budget: Option<u32>) -> Meter {
-        Meter { budget, usage: Mutex::default() }
+    pub fn new(budget: Option<NonZeroU32>) -> Meter {
+        Meter { budget, line: Default::default(), usage: Mutex::default() }
     }
 
-    /// Returns the time until the bucket has units again, if it has none now, and counts the refusal.
-    pub fn must_wait(&self) -> Option<Duration> {
-        let budget = f64::from(self.budget?);
-        let mut usage = self.usage();
-        let units = usage.fill(budget);
-        if units > 0.0 {
-            return None;
+    /// Waits until the bucket has units, and takes `units` for one request.
+    ///
+    /// # Errors
+    /// `OverBudget` after [`BUDGET_WAIT`]; then nothing is taken.
+    pub async fn admit(&self, units: u64) -> Result<(), ErrorReply> {
+        let passes = match self.budget {
+            None => self.try_take(units).is_ok(),
+            Some(_) => self.line.try_lock().is_ok_and(|_first| self.try_take(units).is_ok()),
+        };
+        if passes {
+            return Ok(());
         }
-        usage.over_budget += 1;
-        Some(Duration::from_secs_f64((1.0 - units) / budget))
+        let in_turn = async {
+            let _first = self.line.lock().await;
+            while let Err(wait) = self.try_take(units) {
+                sleep(wait.min(BUDGET_WAIT)).await;
+            }
+        };
+        // Boxed: the future of every request would have space for the timers.
+        Box::pin(timeout(BUDGET_WAIT, in_turn)).await.map_err(|_| {
+            let mut usage = self.usage();
+            usage.over_budget += 1;
+            let wait = usage.wait(self.budget).unwrap_or_default();
+            ErrorReply::OverBudget { wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) }
+        })
     }
 
-    /// Counts a request for which the client lacks a permission.
-    pub fn note_denied(&self) {
-        self.usage().denied += 1;
-    }
-
-    /// Counts a request of so many bytes, with its answer, and the fuel of its function.
-    pub fn note_request(&self, bytes: usize, fuel: u64) {
-        let units = 1 + bytes as u64 / UNIT_BYTES + fuel / UNIT_FUEL;
+    /// Takes `units` for one request, or returns the time until the bucket has units.
+    fn try_take(&self, units: u64) -> Result<(), Duration> {
         let mut usage = self.usage();
+        usage.wait(self.budget).map_or(Ok(()), Err)?;
         usage.requests += 1;
-        usage.units += units;
-        if let Some(budget) = self.budget {
-            // What flowed in until now, at most a full bucket, is there before the cost.
-            usage.fill(f64::from(budget));
+        usage.take(units);
+        Ok(())
+    }
+
+    /// Returns true if a request would pass now.
+    pub fn has_units(&self) -> bool {
+        self.usage().wait(self.budget).is_none()
+    }
+
+    /// Takes further units for work that is done.
+    pub fn charge(&self, units: u64) {
+        if units > 0 {
+            let mut usage = self.usage();
+            usage.fill(self.budget);
+            usage.take(units);
         }
-        if let Some((left, _)) = &mut usage.bucket {
-            *left -= units as f64;
-        }
+    }
+
+    /// Returns the units of a request that another budget has refused.
+    pub fn refund(&self, units: u64) {
+        let mut usage = self.usage();
+        (usage.requests, usage.units) = (usage.requests - 1, usage.units - units);
+        usage.bucket.iter_mut().for_each(|(left, _)| *left += units as f64);
     }
 
     /// Returns the counts, as those of a prefix.
     pub fn counts(&self, prefix: Pattern) -> BudgetUsage {
         let Usage { requests, units, over_budget, .. } = *self.usage();
-        BudgetUsage {
-            prefix,
-            budget: self.budget.unwrap_or(u32::MAX),
-            requests,
-            units,
-            over_budget,
-        }
+        let budget = self.budget.map_or(u32::MAX, NonZeroU32::get);
+        BudgetUsage { prefix, budget, requests, units, over_budget }
     }
 
-    fn usage(&self) -> std::sync::MutexGuard<'_, Usage> {
-        self.usage.lock().expect("no panic while the lock is held")
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Usage {
-    /// Lets units flow in, as many as `budget` in a second, and returns those in the bucket.
-    fn fill(&mut self, budget: f64) -> f64 {
-        let now = Instant::now();
-        let (left, at) = self.bucket.unwrap_or((budget, now));
-        let left = (left + now.duration_since(at).as_secs_f64() * budget).min(budget);
+    /// Adds the units that have accrued, and returns those in the bucket; `None` without a budget.
+    fn fill(&mut self, budget: Option<NonZeroU32>) -> Option<f64> {
+        let (rate, now) = (f64::from(budget?.get()), Instant::now());
+        let burst = (rate * BUDGET_BURST.as_secs_f64()).max(1.0);
+        let (left, at) = self.bucket.unwrap_or((burst, now));
+        let left = (left + now.duration_since(at).as_secs_f64() * rate).min(burst);
         self.bucket = Some((left, now));
-        left
+        Some(left)
+    }
+
+    /// Returns the time until the bucket has units; `None` if it has some now.
+    fn wait(&mut self, budget: Option<NonZeroU32>) -> Option<Duration> {
+        let left = self.fill(budget).filter(|left| *left <= 0.0)?;
+        let wait = Duration::try_from_secs_f64(-left / f64::from(budget?.get()));
+        Some(wait.unwrap_or(Duration::MAX).saturating_add(Duration::from_millis(1)))
+    }
+
+    fn take(&mut self, units: u64) {
+        self.units += units;
+        self.bucket.iter_mut().for_each(|(left, _)| *left -= units as f64);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::future::join_all;
+
     use super::*;
 
+    fn meter(budget: u32) -> Meter {
+        Meter::new(NonZeroU32::new(budget))
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn client_over_its_budget_waits_until_its_costs_are_paid() {
-        let client = KnownClient::new(Grant::admin().with_budget(Some(10)));
-        assert_eq!(client.meter.must_wait(), None);
-        // A request of any size passes once.
-        client.meter.note_request(4096 * 20, 4_000_000);
-        assert_eq!(client.meter.must_wait(), Some(Duration::from_millis(1_600)));
-        tokio::time::advance(Duration::from_millis(1_601)).await;
-        assert_eq!(client.meter.must_wait(), None);
-        tokio::time::advance(Duration::from_secs(60)).await;
-        // Nobody saves more than a second's units.
-        (0..10).for_each(|_| client.meter.note_request(0, 0));
-        assert!(client.meter.must_wait().is_some());
-        let counts = client.counts(Caller::LOCAL);
-        assert_eq!((counts.requests, counts.units, counts.over_budget), (11, 35, 2));
+    async fn client_over_its_budget_runs_at_its_budget() {
+        let (meter, begun) = (meter(100), Instant::now());
+        let worker = async |_| {
+            while meter.admit(1).await.is_err() {}
+        };
+        join_all((0..510).map(worker)).await;
+        assert!(begun.elapsed().as_millis().abs_diff(5_000) < 50, "{:?}", begun.elapsed());
+        assert_eq!(meter.counts(Pattern::all()).units, 510, "refusals cost nothing");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_of_expensive_requests_stops_at_the_first_charges() {
+        let meter = meter(100);
+        let expensive = async |_| {
+            meter.admit(1).await?;
+            sleep(Duration::from_millis(5)).await;
+            meter.charge(256);
+            Ok::<_, ErrorReply>(())
+        };
+        let answers = join_all((0..1_000).map(expensive)).await;
+        assert!(answers.iter().flatten().count() <= 12);
+        assert!(matches!(answers[999], Err(ErrorReply::OverBudget { wait_ms: 20_000.. })));
+    }
+
+    #[test]
+    fn unsent_responses_of_a_tenant_are_bounded() {
+        let (account, response) = (Arc::new(Account::new(None)), Bytes::from(vec![0; 1 << 20]));
+        let held: Vec<_> = (0..100).map_while(|_| account.hold(response.clone())).collect();
+        assert_eq!(held.len(), TENANT_RESPONSE_BYTES_MAX >> 20);
+        drop(held);
+        assert!(account.hold(response).is_some());
     }
 }

@@ -41,7 +41,8 @@ async fn list(node: &NodeContext) -> Result<Response, ErrorReply> {
             let AliasTarget { component, time, .. } = *alias.now();
             let bytes =
                 view.components().component(&component)?.map_or(0, |bytes| bytes.len() as u64);
-            let canary = alias.canary.map(|canary| (canary.pointed.component, canary.percent));
+            let canary =
+                alias.canary.as_ref().map(|canary| (canary.pointed.component, canary.percent));
             Ok(ComponentInfo { name, component, bytes, uploaded: time, canary })
         };
         let all =

@@ -89,7 +89,11 @@ fn envelopes() -> Vec<Envelope> {
         PeerMessage::Leader(LeaderRequest::Members),
         PeerMessage::Leader(LeaderRequest::Settle(txn)),
         PeerMessage::Leader(LeaderRequest::Propose(Command::Forget(vec![txn]))),
-        PeerMessage::Leader(LeaderRequest::View(ViewStep::Pin(view, KeyRange::prefix("k")))),
+        PeerMessage::Leader(LeaderRequest::View(ViewStep::Pin(
+            view,
+            KeyRange::prefix("k"),
+            Default::default(),
+        ))),
         PeerMessage::Leader(LeaderRequest::View(ViewStep::Unlock(txn))),
     ];
     let envelope = |message| Envelope { cluster: 7, shard: ShardId::new(0), message };

@@ -3,7 +3,7 @@
 //! Leaves out how a node finds the leader (`ask.rs`) and how the leader answers
 //! (`peer_requests/leader.rs`).
 
-use aspen_core::ids::{NodeId, Timestamp, TxnId, ViewId};
+use aspen_core::ids::{NodeId, Owner, Timestamp, TxnId, ViewId};
 use aspen_core::key::KeyRange;
 use aspen_core::protocol::{Command, Request, Response};
 use aspen_core::two_phase::Decision;
@@ -51,13 +51,21 @@ pub enum ViewStep {
     /// Begin no transaction across shards, and end those that have begun.
     Hold(ViewId),
     /// Pin a view for reading this range, and apply nothing more.
-    Pin(ViewId, KeyRange),
+    Pin(ViewId, KeyRange, Viewer),
     /// All shards have pinned their views: go on.
     Confirm(ViewId),
     /// The view will not be opened, or is not needed any more.
     Close(ViewId),
     /// Wait until a transaction is over.
     Unlock(TxnId),
+}
+
+/// The client of a view.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Viewer {
+    pub owner: Owner,
+    /// The client has the permission `backup`, so its share may come from the reserve.
+    pub backs_up: bool,
 }
 
 /// The result of a step.

@@ -119,4 +119,6 @@ pub enum PeerError {
     Stopped { reason: String },
     #[snafu(display("the replica lacks entries that it once acknowledged"))]
     Promised,
+    #[snafu(display("the sender is not a node of this cluster"))]
+    NotMember,
 }

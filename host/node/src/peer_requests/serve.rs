@@ -138,6 +138,11 @@ fn digests(replica: &Replica, mut at: Vec<u64>) -> Bytes {
     reply(DigestReply { window, at: replica.reader.digests(&at) })
 }
 
+/// Returns the answer to a node that is no member any more.
+pub fn refuse_non_member() -> Bytes {
+    refuse(PeerError::NotMember)
+}
+
 fn reply<T: Serialize>(answer: T) -> Bytes {
     encode(&Ok::<_, PeerError>(answer))
 }

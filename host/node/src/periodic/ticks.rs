@@ -5,20 +5,28 @@
 //! nothing is; each shard by itself, so that a shard without a majority holds up no other. Only
 //! entries end leases and run schedules, and they decide by entry time: two leaders can at worst propose
 //! entries that do nothing. After a gap without service leases get time first (`replica/service.rs`).
+//!
+//! A schedule runs with the permissions that its author has at that time, within the author's
+//! budget. Authors take turns, so the backlog of one does not delay the others.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::{Arc, Weak};
 
+use aspen_core::authorize::authorize_schedule;
 use aspen_core::codec::decode;
-use aspen_core::ids::Caller;
+use aspen_core::cost;
+use aspen_core::defect::{Defect, is_planted};
+use aspen_core::ids::{Caller, Name, Owner};
 use aspen_core::protocol::{Command, Outcome};
-use aspen_core::state::{Header, Resident};
+use aspen_core::state::{Header, Resident, Schedule, ScheduledRun};
 use aspen_core::view::View;
 use tokio::time::Instant;
 
 use crate::across::{locked_by, unlocked};
 use crate::admission::Executor;
-use crate::context::NodeContext;
+use crate::authorization::{self, budgets};
+use crate::context::{KnownClient, Meter, NodeContext};
 use crate::limits::{EXPIRY_CHECK, EXPIRY_CHECK_SHARE, LOCKED_WAIT};
 use crate::replica::Replica;
 use crate::tasks::ShardJobs;
@@ -62,36 +70,87 @@ async fn propose_due(node: Weak<NodeContext>, replica: Arc<Replica>) {
     let mut leases = usize::MAX;
     while let Some(node) = node.upgrade().filter(has_work) {
         let clock = replica.now();
-        let due = move |_: &dyn View, resident: &Resident, header: Header| {
-            let due = resident.schedules.first_due(header.clock.max(clock));
-            let due = due.map(|(_, schedule)| (schedule.call.clone(), schedule.caller));
-            Ok((due, resident.leases.len()))
+        let look = move |_: &dyn View, resident: &Resident, header: Header| {
+            let now = header.clock.max(clock);
+            let mut due = BTreeMap::new();
+            for (name, schedule) in resident.schedules.due(now) {
+                due.entry(schedule.owner()).or_insert_with(|| (name.clone(), schedule.clone()));
+            }
+            let needs_tick = resident.next_tick().is_some_and(|due| due <= now);
+            Ok((due, needs_tick.then_some(resident.leases.len())))
         };
-        let Ok((due, left)) = replica.reader.inspect(due).await else { return };
+        let Ok((due, left)) = replica.reader.inspect(look).await else { return };
+        let due: BTreeMap<Owner, (Name, Schedule)> = due;
         // A lease with a locked key stays.
-        if left >= mem::replace(&mut leases, left) {
+        let mut has_progress = left.is_some_and(|left| left < mem::replace(&mut leases, left));
+        let tick = || replica.encoded_entry(Caller::LOCAL, None, Command::Tick);
+        if has_progress && replica.propose(tick()).await.is_err() {
             return;
         }
-        // A function that takes long waits here as well.
-        let admitted = match &due {
-            None => Ok(None),
-            Some((call, caller)) => {
-                node.admission().admit(*caller, Executor::apply(replica.id), call).await
-            }
-        };
-        let Ok(pass) = admitted else { return };
-        let entry = replica.encoded_entry(Caller::LOCAL, None, Command::Tick);
-        let proposed = replica.propose(entry).await;
-        // Others go on while this one waits for a lock.
-        drop(pass);
-        let Ok(outcome) = proposed else { return };
-        if let Some(by) = locked_by(&outcome) {
-            unlocked(&node, &replica, by, Instant::now() + LOCKED_WAIT).await;
-            leases = usize::MAX;
-            continue;
+        for (name, schedule) in due.into_values() {
+            has_progress |= run_schedule(&node, &replica, name, schedule).await.is_some();
         }
-        if matches!(decode::<Outcome>(&outcome), Ok(outcome) if outcome != Outcome::Ticked) {
-            leases = usize::MAX;
+        if !has_progress {
+            return;
         }
     }
+}
+
+/// Runs or pauses a schedule. Returns `None` if it stays due.
+async fn run_schedule(
+    node: &NodeContext,
+    replica: &Replica,
+    name: Name,
+    mut schedule: Schedule,
+) -> Option<()> {
+    authorization::is_current(node).await.ok()?;
+    let mut run = ScheduledRun::new(&name, &schedule, None);
+    // Held until the run is over, so that a change of the access list waits for it.
+    let author = author_of(node, &name, &schedule);
+    let (mut pass, mut prefixes) = (None, vec![]);
+    let client = author.as_ref().and_then(Option::as_deref);
+    if author.is_some() {
+        let principal = client.and_then(|client| client.principal.get());
+        schedule.call.scope = authorization::scope_of(node, principal, &schedule.call);
+        prefixes = budgets::of_call(node, &schedule.call);
+    }
+    let own = client.map(|client| &client.account.meter);
+    let meters: Vec<&Meter> = own.into_iter().chain(prefixes.iter().map(Arc::as_ref)).collect();
+    if author.is_some() {
+        meters.iter().all(|meter| meter.has_units()).then_some(())?;
+        // A function that takes long waits here as well.
+        let executor = Executor::apply(replica.id);
+        pass = node.admission().admit(schedule.caller, executor, &schedule.call).await.ok()?;
+        run.scope = Some(schedule.call.scope);
+    }
+    let entry = replica.encoded_entry(Caller::LOCAL, None, Command::RunSchedule(run));
+    let outcome = replica.propose(entry).await;
+    // Others continue while this one waits for a lock.
+    drop(pass);
+    let outcome = outcome.ok()?;
+    if let Some(by) = locked_by(&outcome) {
+        drop(author);
+        unlocked(node, replica, by, Instant::now() + LOCKED_WAIT).await;
+        return Some(());
+    }
+    let outcome: Outcome = decode(&outcome).ok()?;
+    meters.iter().for_each(|meter| meter.charge(1 + cost::of_outcome(&outcome)));
+    (outcome != Outcome::Ticked).then_some(())
+}
+
+/// Returns the author of a schedule if it may still have the schedule. `Some(None)`: a node made
+/// the schedule, or a client before the cluster had an access list.
+fn author_of(
+    node: &NodeContext,
+    name: &Name,
+    schedule: &Schedule,
+) -> Option<Option<Arc<KnownClient>>> {
+    let principal = schedule.call.scope.principal.as_ref();
+    let Some(principal) = principal.filter(|_| !is_planted(Defect::OrphanSchedule)) else {
+        return Some(None);
+    };
+    let client = node.access().grants().find_named(&principal.name)?;
+    authorization::lasts(node, &client).ok()?;
+    authorize_schedule(&client.grant, name, &schedule.call).ok()?;
+    Some(Some(client))
 }

@@ -9,24 +9,47 @@ use std::sync::Mutex;
 
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
-use aspen_core::protocol::{ErrorReply, Response};
+use aspen_core::protocol::{ErrorReply, JoinProof};
 use aspen_core::transaction::{Read, WriteOp};
+use aspen_net::PeerAddr;
 use futures::future::join_all;
 
-use crate::context::{NodeContext, led_and_ready};
-use crate::placement::map::look_at_map;
+use crate::context::{NodeContext, Operators, led_and_ready};
+use crate::peer::parse_address;
+use crate::placement::map::{OPERATORS_KEY, look_at_map};
 use crate::protocol::{PROTOCOL_KEY, may_join};
 use crate::replica::failed;
 use crate::system::{latest, read, stored, update_reading, write_of};
 
-/// Changes the map, as the leader of the system group. `invited` is a client that may add one node. `knows` is the protocol
-/// version of a node that joins.
+/// The facts about a request that adds a node.
+#[derive(Clone, Copy, Default)]
+pub struct Joining {
+    /// A client that may add one node.
+    pub invited: Option<Caller>,
+    /// The protocol version of the node.
+    pub knows: Option<u32>,
+    /// The key of the ticket in the node's directory.
+    pub operator: Option<Caller>,
+}
+
+/// Fails unless the holder of the key in `address` has signed the proof.
+pub fn check_proof(node: &NodeContext, address: &str, proof: &JoinProof) -> Result<(), ErrorReply> {
+    let message = JoinProof::message(node.cluster(), address, proof.operator);
+    let has_signed = |it: PeerAddr| it.id.has_signed(message.as_bytes(), &proof.signature);
+    let reason = "the request to join is not signed by the key of the node".into();
+    if parse_address(address).is_some_and(has_signed) {
+        Ok(())
+    } else {
+        Err(ErrorReply::Invalid { reason })
+    }
+}
+
+/// Changes the map, as the leader of the system group. Returns its epoch, and the added node.
 pub async fn change(
     node: &NodeContext,
     change: PlacementChange,
-    invited: Option<Caller>,
-    knows: Option<u32>,
-) -> Result<Response, ErrorReply> {
+    Joining { invited, knows, operator }: Joining,
+) -> Result<(u64, Option<NodeId>), ErrorReply> {
     led_and_ready(node, ShardId::SYSTEM).await?;
     look_at_map(node);
     if node.map().epoch == 0 {
@@ -48,11 +71,17 @@ pub async fn change(
             also.push(use_invitation(node, by, added)?);
         }
         *given.lock().expect("no panic under the lock") = added;
-        Ok(*placement != before)
+        let mut is_changed = *placement != before;
+        if let Some((added, operator)) = added.zip(operator) {
+            let mut operators: Operators = read(node, OPERATORS_KEY, reads)?;
+            is_changed |= operators.insert(added, operator) != Some(operator);
+            also.push(write_of(OPERATORS_KEY, &operators)?);
+        }
+        Ok(is_changed)
     };
     let map = update_reading(node, PLACEMENT_KEY, make).await?;
     let node = given.into_inner().expect("no panic under the lock");
-    Ok(Response::Placed { epoch: map.epoch, node })
+    Ok((map.epoch, node))
 }
 
 /// Fails if [`change`] would refuse an invited client now.

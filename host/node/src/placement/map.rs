@@ -13,6 +13,9 @@ use crate::context::NodeContext;
 use crate::peer::PlacementMap;
 use crate::system::{self, SystemValue, stored};
 
+/// The key of the operators in the system group. They change only in a commit of the map.
+pub const OPERATORS_KEY: &str = "operators";
+
 /// Keeps the copy, and the members that may talk to this node, equal to the system group's state.
 pub async fn follow(node: Weak<NodeContext>) {
     system::follow(node, look_at_map).await;
@@ -22,7 +25,14 @@ pub async fn follow(node: Weak<NodeContext>) {
 pub fn look_at_map(node: &NodeContext) {
     match stored(node, PLACEMENT_KEY) {
         Ok(Some(SystemValue { epoch, value: placement })) if epoch > node.map().epoch => {
-            node.set_map(PlacementMap { epoch, placement });
+            let map = PlacementMap { epoch, placement };
+            match stored(node, OPERATORS_KEY) {
+                Ok(found) => {
+                    node.access().set_operators(found.map(|it| it.value).unwrap_or_default(), &map)
+                }
+                Err(fault) => return tracing::error!("the operators cannot be read: {fault}"),
+            }
+            node.set_map(map);
         }
         Ok(_) => {}
         Err(fault) => tracing::error!("the map cannot be read: {fault}"),

@@ -8,15 +8,19 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use aspen_core::ids::ViewId;
+use aspen_core::access::Ledger;
+use aspen_core::defect::{Defect, is_planted};
+use aspen_core::ids::{Owner, ViewId};
+use aspen_net::{PoolSlot, SharedPool};
 use aspen_store::{Gate, LogId, PinnedView};
 use tokio::time::Instant;
 
 use crate::limits::{GATE_MAX, VIEW_AGE_MAX, VIEW_IDLE_MAX, VIEW_UNREAD_MAX, VIEWS_MAX};
+use crate::peer::Viewer;
 
 /// The views of one shard that this node holds.
-#[derive(Default)]
 pub struct OpenViews {
+    slots: SharedPool,
     inner: Mutex<Inner>,
     /// Held while a view of all shards is opened from this replica: two of them at once would wait
     /// for each other's gates.
@@ -34,6 +38,7 @@ struct Inner {
 /// One shard's part of a view.
 struct ShardView {
     view: Arc<PinnedView>,
+    slot: PoolSlot,
     /// Keeps the replica from applying, until the view is confirmed.
     gate: Option<Gate>,
     /// The last entry that had to be applied for the view, of the term in which it was pinned; `None` if the view needed
@@ -55,6 +60,13 @@ impl ShardView {
     }
 }
 
+impl Default for OpenViews {
+    fn default() -> Self {
+        let (inner, opening) = Default::default();
+        Self { slots: SharedPool::new(VIEWS_MAX), inner, opening }
+    }
+}
+
 impl OpenViews {
     /// Returns this shard's part of a view, once it is confirmed, and notes that it is read.
     pub fn find(&self, view: ViewId) -> Option<Arc<PinnedView>> {
@@ -64,9 +76,26 @@ impl OpenViews {
         Some(open.view.clone())
     }
 
-    /// Returns true if there is room for one more view.
-    pub fn has_room(&self) -> bool {
-        self.inner().views.len() < VIEWS_MAX
+    /// Takes the slot for one more view, before the work of pinning it.
+    pub fn reserve(&self, viewer: Viewer) -> Option<PoolSlot> {
+        match viewer.backs_up {
+            _ if is_planted(Defect::UnsharedViews) => self.slots.take(Owner::ADMIN),
+            true => self.slots.take_reserved(viewer.owner),
+            false => self.slots.take(viewer.owner),
+        }
+    }
+
+    /// Returns the number of views of each owner.
+    pub fn held(&self) -> Ledger {
+        self.slots.held()
+    }
+
+    /// Forgets the views of an owner.
+    pub fn release(&self, owner: Owner) {
+        let owned =
+            |(view, open): (&ViewId, &ShardView)| (open.slot.owner() == owner).then_some(*view);
+        let owned: Vec<ViewId> = self.inner().views.iter().filter_map(owned).collect();
+        owned.into_iter().for_each(|view| self.close(view));
     }
 
     /// Forgets a view.
@@ -114,12 +143,25 @@ impl OpenViews {
 
     /// Keeps a view, unless the view is over. A step that comes twice pins twice: the first view stays, for others
     /// may have gone on from it.
-    pub fn insert(&self, id: ViewId, view: PinnedView, gate: Option<(Gate, LogId)>) {
+    pub fn insert(
+        &self,
+        id: ViewId,
+        slot: PoolSlot,
+        view: PinnedView,
+        gate: Option<(Gate, LogId)>,
+    ) {
         let (opened, used, view) = (Instant::now(), None, Arc::new(view));
         let (gate, pinned_at) = gate.unzip();
         let mut inner = self.inner();
         if !inner.is_closed && !inner.over.contains_key(&id) {
-            inner.views.entry(id).or_insert(ShardView { view, gate, pinned_at, opened, used });
+            inner.views.entry(id).or_insert(ShardView {
+                view,
+                slot,
+                gate,
+                pinned_at,
+                opened,
+                used,
+            });
         }
     }
 

@@ -3,6 +3,8 @@
 //! Promises that a refusal other than [`ReplicaError::Unknown`] means that nothing was proposed, and that an
 //! entry is not before those that are applied (`clock.rs`).
 
+use std::time::Duration;
+
 use aspen_core::codec::encode;
 use aspen_core::ids::{Caller, LogIndex, RequestId, Timestamp};
 use aspen_core::protocol::{Command, Entry};
@@ -18,18 +20,24 @@ impl Replica {
         self.clock.now(self.reader.entry_time())
     }
 
-    /// Lets the next entries be no earlier than `time`, which a client knows from another shard. A time that is far
-    /// ahead of the shard's clock does not count: the client may be wrong.
-    pub fn follow(&self, time: Timestamp) {
+    /// Lets the next entries be no earlier than `time`, which a client knows from another shard.
+    /// Returns the time to wait before trying again: see `ShardClock::follow`.
+    pub fn follow(&self, time: Timestamp, allowance: Duration) -> Option<Duration> {
         let last = self.reader.entry_time();
-        if time > last {
-            self.clock.follow(last, time);
-        }
+        if time > last { self.clock.follow(last, time, allowance) } else { None }
+    }
+
+    /// Returns [`Self::now`], and lets no later entry be before it, even if the machine's clock
+    /// steps back.
+    pub fn fix_now(&self) -> Timestamp {
+        let now = self.now();
+        self.clock.now(now);
+        now
     }
 
     /// Returns an entry as this node proposes it now.
     pub fn entry(&self, caller: Caller, request: Option<RequestId>, command: Command) -> Entry {
-        Entry { stamp: self.now(), seed: rand::random(), caller, request, command }
+        Entry { stamp: self.now(), seed: rand::random(), caller, tenant: None, request, command }
     }
 
     /// As [`Self::entry`], encoded.

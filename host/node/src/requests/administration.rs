@@ -13,7 +13,7 @@ use aspen_net::{Origin, PeerId};
 
 use crate::authorization::{audit, check_signature};
 use crate::context::{NodeContext, led};
-use crate::placement::check_invitation;
+use crate::placement::{check_invitation, check_proof};
 use crate::protocol;
 
 /// Returns the key of a client that changes the placement map by an invitation: any but an administrator.
@@ -40,6 +40,9 @@ pub async fn before(
     request: &Request,
     (kind, what): &(AuditKind, String),
 ) -> Result<(), ErrorReply> {
+    if let Request::Join { address, proof: Some(proof), .. } = request {
+        check_proof(node, address, proof)?;
+    }
     protocol::check(node, request).await?;
     // A node that only names the leader records nothing.
     match request {

@@ -44,6 +44,7 @@ async fn lease(node: &NodeContext, shard: ShardId, lease: LeaseId) -> Result<Res
             lease,
             ttl_ms: image.ttl_ms,
             left_ms: image.due.since(now),
+            owner: image.owner,
             keys: resident.leases.keys(lease).cloned().collect(),
         });
         Ok(Response::Lease(info))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use aspen_core::apply::Context;
 use aspen_core::function::Call;
-use aspen_core::ids::{Caller, Fuel, ProfileId, ShardId, Timestamp};
+use aspen_core::ids::{Caller, Fuel, Owner, ProfileId, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_core::protocol::{At, Consistency, ErrorReply, Outcome, Query, QueryReply, Response};
 use aspen_core::state::{Header, Resident};
@@ -92,7 +92,7 @@ impl QueryRun {
     fn new(node: &NodeContext, from: PeerId, shard: ShardId, time: Timestamp, call: Call) -> Self {
         let (router, seed) = (node.router(), rand::random());
         let (caller, profile) = (Caller::new(*from.as_bytes()), ProfileId::FIRST);
-        let context = Context { shard, router, time, seed, caller, profile };
+        let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
         QueryRun { functions: node.functions().clone(), context, call }
     }
 

@@ -6,7 +6,7 @@
 use aspen_core::apply::Context;
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::function::{Call, CallScope};
-use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Revision, ShardId};
+use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Owner, Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::protocol::{At, ErrorReply, Rehearsal, Response};
 use aspen_core::two_phase::Locks;
@@ -38,7 +38,7 @@ pub async fn rehearse(
     };
     let profile = view.header().profile;
     let (router, seed) = (node.router(), revision.get());
-    let context = Context { shard, router, time, seed, caller, profile };
+    let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
     // The change log has the key alone: the roles are those of now.
     let client = node.access().grants().find(PeerId::from_bytes(*caller.as_bytes()));
     let principal = client.and_then(|client| client.principal.get().cloned());

@@ -9,9 +9,8 @@ use std::sync::Arc;
 use aspen_core::codec::encode;
 use aspen_core::ids::{Caller, RequestId, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
-use aspen_core::protocol::{Command, ErrorReply, Outcome, Response, Upload};
+use aspen_core::protocol::{Command, Entry, ErrorReply, Outcome, Response, Upload};
 use aspen_core::refusal::Refusal;
-use aspen_net::PeerId;
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -23,12 +22,13 @@ use crate::functions::{check_staged, compile_everywhere};
 use crate::limits::LOCKED_WAIT;
 use crate::peer::ComponentSource;
 use crate::replica::{Replica, ReplicaError};
+use crate::requests::sender::Sender;
 use crate::requests::slow::{Waits, note};
 
 /// Proposes the command of a client and returns the outcome.
 pub async fn write(
     node: &NodeContext,
-    from: PeerId,
+    from: &Sender<'_>,
     shard: ShardId,
     request: Option<RequestId>,
     command: Command,
@@ -41,13 +41,18 @@ pub async fn write(
         let reason = "a write needs a request id of an open session".into();
         return Err(ErrorReply::Invalid { reason });
     }
-    let caller = Caller::new(*from.as_bytes());
-    // Boxed: large, and rarely needed.
+    let caller = from.caller();
     let checked = match command {
+        // Boxed: large, and rarely needed.
         Command::Upload(_) | Command::FinishUpload { .. } => {
+            let _turn = from.upload_turn().await;
             Box::pin(check_upload(node, &replica, caller, &command)).await
         }
-        _ => Ok(None),
+        Command::Release { owner, .. } if !owner.is_admin() => {
+            replica.views.release(owner);
+            Ok(None)
+        }
+        _ => Ok(check_size(&command).err()),
     };
     note(&mut waits.checks, &mut since);
     if let Some(refusal) = checked? {
@@ -57,7 +62,8 @@ pub async fn write(
         // Once more: the publisher may have been removed while the component was compiled.
         Box::pin(check_signature(node, &command)).await?;
     }
-    let written = replica.entry(caller, request, command);
+    let tenant = from.tenant(&command);
+    let written = Entry { tenant, ..replica.entry(caller, request, command) };
     let entry = encode(&written);
     if entry.len() > ENTRY_BYTES_MAX {
         let reason = format!("entry is {} bytes, limit is {ENTRY_BYTES_MAX}", entry.len());
@@ -85,6 +91,17 @@ pub async fn write(
         let freed = Box::pin(wait_for(node, &replica, by, until)).await;
         note(&mut waits.locks, &mut since);
         freed?;
+    }
+}
+
+/// Checks the limits that the command alone decides. Every attempt gets the same refusal, so the
+/// refusal needs no entry.
+fn check_size(command: &Command) -> Result<(), Refusal> {
+    match command {
+        Command::Transact(transact) => transact.check(),
+        Command::Call(call) => call.check(),
+        Command::Schedule(schedule) => schedule.check(),
+        _ => Ok(()),
     }
 }
 

@@ -45,7 +45,7 @@ use crate::across::wait_for;
 use crate::ask::ask;
 use crate::context::{NodeContext, led};
 use crate::limits::{ACROSS_WAIT, LOCKED_WAIT, VIEW_STEP_PAUSES, VIEW_STEP_WAIT};
-use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
+use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
 use crate::replica::Replica;
 use crate::views::steps::pin;
 
@@ -57,11 +57,12 @@ pub async fn open(
     node: &NodeContext,
     shard: ShardId,
     range: KeyRange,
+    viewer: Viewer,
 ) -> Result<Response, ErrorReply> {
     let home = led(node, shard)?;
     let view = match node.router().range_shard(&range) {
-        Some(only) if only == shard => alone(node, &home, range).await?,
-        None if shard == ShardId::new(0) => together(node, &home, &range).await?,
+        Some(only) if only == shard => alone(node, &home, range, viewer).await?,
+        None if shard == ShardId::new(0) => together(node, &home, &range, viewer).await?,
         _ => {
             let reason = format!("a view of that range is not opened by {shard}");
             return Err(ErrorReply::Invalid { reason });
@@ -74,7 +75,7 @@ fn new_id() -> ViewId {
     ViewId::new(rand::random())
 }
 
-pub(super) fn too_many() -> ErrorReply {
+pub fn too_many() -> ErrorReply {
     ErrorReply::Unavailable { reason: "too many consistent scans are under way".into() }
 }
 
@@ -83,10 +84,11 @@ async fn alone(
     node: &NodeContext,
     home: &Replica,
     range: KeyRange,
+    viewer: Viewer,
 ) -> Result<ViewInfo, ErrorReply> {
     let (view, until) = (new_id(), Instant::now() + LOCKED_WAIT);
     loop {
-        match pin(home, view, range.clone(), false).await? {
+        match pin(home, view, range.clone(), viewer, false).await? {
             ViewReply::Locked(by) => wait_for(node, home, by, until).await?,
             ViewReply::Full => return Err(too_many()),
             ViewReply::Done | ViewReply::Lost => {
@@ -115,15 +117,20 @@ async fn together(
     node: &NodeContext,
     home: &Replica,
     range: &KeyRange,
+    viewer: Viewer,
 ) -> Result<ViewInfo, ErrorReply> {
     let until = Instant::now() + ACROSS_WAIT;
     let unavailable = |reason: String| ErrorReply::Unavailable { reason };
+    // A tenant's requests must not fill the line for the lock, nor pause the shards in vain.
+    let waiting = home.views.reserve(viewer).ok_or_else(too_many)?;
+    let waiting = (!viewer.owner.is_admin()).then_some(waiting);
     let alone = tokio::time::timeout(ACROSS_WAIT, home.views.opening.lock()).await;
     let Ok(_alone) = alone else { return Err(unavailable("others open views".into())) };
+    drop(waiting);
     let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
     loop {
         let view = new_id();
-        let failure = match attempt(node, view, range).await {
+        let failure = match attempt(node, view, range, viewer).await {
             Ok(parts) => return Ok(ViewInfo { view, parts }),
             Err(failure) => failure,
         };
@@ -154,9 +161,10 @@ async fn attempt(
     node: &NodeContext,
     view: ViewId,
     range: &KeyRange,
+    viewer: Viewer,
 ) -> Result<Vec<(ShardId, String)>, ViewFailure> {
     all(node, ViewStep::Hold(view)).await?;
-    let parts = all(node, ViewStep::Pin(view, range.clone())).await?;
+    let parts = all(node, ViewStep::Pin(view, range.clone(), viewer)).await?;
     let confirmed = all(node, ViewStep::Confirm(view)).await?;
     if confirmed == parts { Ok(parts) } else { Err(ViewFailure::Again(LEAD_CHANGES)) }
 }

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use crate::across::unlocked;
 use crate::context::{NodeContext, led};
 use crate::limits::{CLOCK_OFF_MAX, LOCKED_WAIT};
+use crate::peer::Viewer;
 use crate::replica::{Replica, failed};
 use crate::views::open::too_many;
 
@@ -31,13 +32,12 @@ pub async fn open_past(
     shard: ShardId,
     range: KeyRange,
     at: At,
+    viewer: Viewer,
 ) -> Result<Response, ErrorReply> {
     let home = led(node, shard)?;
-    if !home.views.has_room() {
-        return Err(too_many());
-    }
+    let slot = home.views.reserve(viewer).ok_or_else(too_many)?;
     let (view, past) = (ViewId::new(rand::random()), past(node, &home, range, at).await?);
-    home.views.insert(view, past, None);
+    home.views.insert(view, slot, past, None);
     Ok(Response::View(ViewInfo { view, parts: vec![(shard, node.address())] }))
 }
 
@@ -123,9 +123,7 @@ fn refuse(refusal: PastRefusal) -> ErrorReply {
                 "the keys have changed by more than {mib} MiB since then: ask for fewer, or a later moment"
             )
         }
-        PastRefusal::ValueNotKept(key) => {
-            format!("the value of {key} is not kept: it was replaced together with too many others")
-        }
+        PastRefusal::ValueNotKept(key) => return ErrorReply::ValueNotKept { key },
     };
     ErrorReply::Invalid { reason }
 }

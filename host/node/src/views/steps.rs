@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::across::unlocked;
 use crate::context::NodeContext;
 use crate::limits::{HOLD_MAX, HOLD_PATIENCE, LOCKED_WAIT};
-use crate::peer::{ViewReply, ViewStep};
+use crate::peer::{ViewReply, ViewStep, Viewer};
 use crate::replica::{Replica, ReplicaError};
 
 /// Takes a step as the leader of `home`.
@@ -34,7 +34,7 @@ pub async fn take_step(
             hold.await;
             Ok(ViewReply::Done)
         }
-        ViewStep::Pin(view, range) => pin(home, view, range, true).await,
+        ViewStep::Pin(view, range, viewer) => pin(home, view, range, viewer, true).await,
         ViewStep::Confirm(view) => {
             let confirmed = confirm(home, view).await;
             node.attempts().release(home.id, view);
@@ -71,20 +71,19 @@ pub async fn pin(
     home: &Replica,
     view: ViewId,
     range: KeyRange,
+    viewer: Viewer,
     is_gated: bool,
 ) -> Result<ViewReply, ReplicaError> {
     if home.views.is_pinned(view) {
         return Ok(ViewReply::Done);
     }
-    if !home.views.has_room() {
-        return Ok(ViewReply::Full);
-    }
+    let Some(slot) = home.views.reserve(viewer) else { return Ok(ViewReply::Full) };
     let pinned_at = home.leads_and_has_all().await?;
     let pinned = home.reader.pin(move |resident| resident.locks.writer_in(&range)).await;
     match pinned? {
         Err(by) => Ok(ViewReply::Locked(by)),
         Ok((pinned, gate)) => {
-            home.views.insert(view, pinned, is_gated.then_some((gate, pinned_at)));
+            home.views.insert(view, slot, pinned, is_gated.then_some((gate, pinned_at)));
             Ok(ViewReply::Done)
         }
     }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use aspen_core::codec::{decode, encode};
-use aspen_core::ids::{LeaseId, Name, Revision, Timestamp};
+use aspen_core::ids::{LeaseId, Name, Owner, Revision, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::state::{
     CatalogLog, ChangeLog, LeaseImage, Leases, Quotas, Resident, ResidentChanges, ScheduleChange,
@@ -126,10 +126,11 @@ fn store_lease(
 ) -> Result<(), rusqlite::Error> {
     match image {
         Some(image) => {
-            let LeaseImage { ttl_ms, due, is_private, .. } = image;
-            let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5)";
+            let LeaseImage { ttl_ms, due, is_private, owner, .. } = image;
+            let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
             let (ttl_ms, due) = (ttl_ms.cast_signed(), due.get().cast_signed());
-            let row = (lease.get().cast_signed(), ttl_ms, due, is_private, lease_sum(&image));
+            let (id, owner) = (lease.get().cast_signed(), owner.get().cast_signed());
+            let row = (id, ttl_ms, due, is_private, owner, lease_sum(&image));
             db.prepare_cached(sql)?.execute(row)?;
         }
         None => {
@@ -141,20 +142,21 @@ fn store_lease(
 }
 
 fn lease_sum(image: &LeaseImage) -> i64 {
-    let LeaseImage { lease, ttl_ms, due, is_private } = *image;
-    sum(&[], &[lease.get(), ttl_ms, due.get(), is_private.into()])
+    let LeaseImage { lease, ttl_ms, due, is_private, owner } = *image;
+    sum(&[], &[lease.get(), ttl_ms, due.get(), is_private.into(), owner.get()])
 }
 
 fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     let mut leases = Leases::default();
     let mut statement =
-        db.prepare("SELECT id, ttl_ms, due, is_private, sum FROM lease ORDER BY id")?;
+        db.prepare("SELECT id, ttl_ms, due, is_private, owner, sum FROM lease ORDER BY id")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let lease = LeaseId::new(number(row, 0)?);
         let (ttl_ms, due) = (number(row, 1)?, Timestamp::new(number(row, 2)?));
-        let image = LeaseImage { lease, ttl_ms, due, is_private: row.get(3)? };
-        compare(row, 4, &lease_sum(&image))?;
+        let owner = Owner::new(number(row, 4)?);
+        let image = LeaseImage { lease, ttl_ms, due, is_private: row.get(3)?, owner };
+        compare(row, 5, &lease_sum(&image))?;
         leases.restore(image);
     }
     // From the index, whose entries have no checksum: each is compared with its record.

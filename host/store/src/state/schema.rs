@@ -35,7 +35,7 @@ const TABLES: &str = "
         version, create_revision, mod_revision, lease, sum FROM kv;
     CREATE INDEX kv_lease ON kv (lease) WHERE lease != 0;
     CREATE TABLE lease (id INTEGER PRIMARY KEY, ttl_ms INTEGER NOT NULL, due INTEGER NOT NULL,
-        is_private INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
+        is_private INTEGER NOT NULL, owner INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
     CREATE TABLE tombstone (key BLOB PRIMARY KEY, revision INTEGER NOT NULL,
         sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE prepared (txn BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;
@@ -46,8 +46,8 @@ const TABLES: &str = "
     CREATE TABLE component (hash BLOB PRIMARY KEY, bytes BLOB NOT NULL) STRICT;
     CREATE TABLE alias (name TEXT PRIMARY KEY, row BLOB NOT NULL,
         sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
-    CREATE TABLE session (id INTEGER PRIMARY KEY, owner BLOB NOT NULL, used INTEGER NOT NULL,
-        floor INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
+    CREATE TABLE session (id INTEGER PRIMARY KEY, caller BLOB NOT NULL, used INTEGER NOT NULL,
+        floor INTEGER NOT NULL, owner INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
     CREATE TABLE outcome (id INTEGER PRIMARY KEY, outcomes BLOB NOT NULL,
         sum INTEGER NOT NULL) STRICT;
     CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL,

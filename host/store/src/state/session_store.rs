@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use aspen_core::ids::{Caller, SessionId, Timestamp};
+use aspen_core::ids::{Caller, Owner, SessionId, Timestamp};
 use aspen_core::state::{SessionChange, SessionImage, Sessions};
 use bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension};
@@ -39,16 +39,17 @@ impl SessionStore {
     pub fn load(db: &Connection) -> Result<(Self, Sessions), StateFileError> {
         let (mut store, mut sessions) = (Self::default(), Sessions::default());
         let mut statement =
-            db.prepare("SELECT id, owner, used, floor, sum FROM session ORDER BY id")?;
+            db.prepare("SELECT id, caller, used, floor, owner, sum FROM session ORDER BY id")?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
             let image = SessionImage {
                 session: SessionId::new(number(row, 0)?),
-                owner: Caller::new(row.get(1)?),
+                caller: Caller::new(row.get(1)?),
+                owner: Owner::new(number(row, 4)?),
                 used: Timestamp::new(number(row, 2)?),
                 floor: number(row, 3)?,
             };
-            compare(row, 4, &session_sum(&image))?;
+            compare(row, 5, &session_sum(&image))?;
             store.floors.insert(image.session, image.floor);
             sessions.restore(image);
         }
@@ -95,14 +96,15 @@ impl SessionStore {
     }
 
     fn touch(&mut self, db: &Connection, image: &SessionImage) -> Result<(), rusqlite::Error> {
-        let SessionImage { session, owner, used, floor } = image;
+        let SessionImage { session, caller, owner, used, floor } = image;
         self.floors.insert(*session, *floor);
-        let sql = "INSERT OR REPLACE INTO session VALUES (?1, ?2, ?3, ?4, ?5)";
+        let sql = "INSERT OR REPLACE INTO session VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
         db.prepare_cached(sql)?.execute((
             session.get().cast_signed(),
-            owner.as_bytes(),
+            caller.as_bytes(),
             used.get().cast_signed(),
             floor.cast_signed(),
+            owner.get().cast_signed(),
             session_sum(image),
         ))?;
         Ok(())
@@ -156,8 +158,8 @@ impl SessionStore {
 }
 
 fn session_sum(image: &SessionImage) -> i64 {
-    let SessionImage { session, owner, used, floor } = image;
-    sum(&[owner.as_bytes()], &[session.get(), used.get(), *floor])
+    let SessionImage { session, caller, owner, used, floor } = image;
+    sum(&[caller.as_bytes()], &[session.get(), used.get(), *floor, owner.get()])
 }
 
 fn decode(row: &[u8]) -> Result<Vec<KeptOutcome>, StateFileError> {
@@ -179,7 +181,7 @@ mod tests {
         let db = schema::open(&path).unwrap();
         let (mut store, mut sessions) = SessionStore::load(&db).unwrap();
         for id in 1..=3 {
-            sessions.open(SessionId::new(id), Caller::LOCAL, Timestamp::new(1));
+            sessions.open(SessionId::new(id), Caller::LOCAL, Owner::ADMIN, Timestamp::new(1));
         }
         let mut largest = 0;
         for sequence in 1..=3_000 {

@@ -304,6 +304,13 @@ fn check_changes(reader: &StateReader, model: &Model) {
     }
 }
 
+/// Returns the command that runs the first schedule that is due, as a leader would propose it.
+fn run_of_due_schedule(model: &Model) -> Option<Command> {
+    let (name, schedule) = model.resident().schedules.due(model.header().clock).next()?;
+    let scope = Some(schedule.call.scope.clone());
+    Some(Command::RunSchedule(aspen_core::state::ScheduledRun::new(name, schedule, scope)))
+}
+
 /// Compares sessions, leases and tombstones, except for changes that are still to be stored.
 async fn check_resident(reader: &StateReader, model: &Model) {
     let resident = reader.inspect(|_, resident, _| Ok(resident.clone())).await.unwrap();
@@ -338,6 +345,7 @@ proptest! {
                 let verify = [(None, Command::Verify)];
                 for (request, command) in [first, &verify, rest].concat() {
                     let is_verify = command == Command::Verify;
+                    let command = run_of_due_schedule(&model).filter(|_| command == Command::Tick).unwrap_or(command);
                     let entry = proposal(log.len() as u64 + 1, request, command);
                     let EntryPayload::Normal(proposal) = &entry.payload else { panic!("only commands") };
                     let decoded: Entry = decode(&proposal.0).unwrap();

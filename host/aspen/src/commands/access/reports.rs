@@ -32,6 +32,8 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
             json!({
                 "principal": name, "roles": held.roles, "key": held.key.to_string(),
                 "until_ms": held.until.map(Timestamp::get), "budget": held.budget,
+                "previous_key": held.previous.map(|it| it.key.to_string()),
+                "previous_until_ms": held.previous.map(|it| it.until.get()),
             })
         };
         let principals: Vec<Json> = list.principals.iter().map(principal).collect();
@@ -52,10 +54,13 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         say(&format!("{:<width$}  {}", role.as_str(), spaced(permissions)))?;
     }
     say(&format!("\n{:<width$}  {:<20}  roles", "principal", "until"))?;
-    for (name, Principal { roles, until, budget, .. }) in &list.principals {
+    for (name, Principal { roles, until, budget, previous, .. }) in &list.principals {
         let until = until.map_or_else(|| "-".into(), time);
         let budget = budget.map_or_else(String::new, |units| format!("  ({units} units/s)"));
-        say(&format!("{:<width$}  {until:<20}  {}{budget}", name.as_str(), spaced(roles)))?;
+        let previous = previous.filter(|it| it.until > now());
+        let old =
+            previous.map_or_else(String::new, |it| format!("  (old key until {})", time(it.until)));
+        say(&format!("{:<width$}  {until:<20}  {}{budget}{old}", name.as_str(), spaced(roles)))?;
     }
     if !list.reaches.is_empty() {
         say(&format!("\n{:<width$}  keys that its functions may touch", "component"))?;
@@ -76,8 +81,9 @@ pub async fn who(client: &Client, permission: &Permission, as_json: bool) -> Res
     if list == AccessList::default() && !as_json {
         return say("every ticket of this cluster: there is no access list");
     }
-    let names: Vec<&Name> =
+    let mut names: Vec<&Name> =
         list.holders(permission, now()).into_iter().map(|(name, _)| name).collect();
+    names.dedup();
     if as_json {
         return say(&json!({ "permission": permission, "principals": names }).to_string());
     }

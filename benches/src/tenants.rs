@@ -1,0 +1,139 @@
+//! The throughput of an honest tenant beside a hostile one that has a budget.
+//!
+//! The attacker sends raw requests to the leader, keeps a fixed number in flight and ignores every
+//! request to wait. It runs on the same machine, so its own CPU time counts against the result.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use aspen_client::{
+    Client, Consistency, Key, KeyRange, LeaseId, Operation, ShardId, Ticket, Transact, Value,
+    WriteOp,
+};
+use aspen_core::codec::{decode, encode};
+use aspen_core::function::Call;
+use aspen_core::ids::{RequestId, SessionId, Timestamp};
+use aspen_core::protocol::{Command, Outcome, Request, Response, Timed};
+use aspen_core::val::encode_vals;
+use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Purpose, Transport};
+use tokio_real::task::JoinSet;
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::load::{self, THREE_NODES};
+
+/// The attacker's budget in units per second: a few percent of what the cluster can do.
+const BUDGET: &str = "500";
+
+const TURNS: usize = 5;
+
+const SHARD: ShardId = ShardId::new(0);
+
+/// Prints the median ratio of the honest tenant's put rate with each attack and without.
+pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
+    println!(
+        "\nputs of a tenant, 64 in flight, beside one with a budget of {BUDGET}: {THREE_NODES}"
+    );
+    let folder = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    cluster.run(&["access", "role", "honest", "write:key-*"])?;
+    cluster.run(&["access", "role", "hostile", "read:h*", "write:h*", "call:bank"])?;
+    let honest = cluster.run(&["access", "add", "honest", "--role", "honest"])?;
+    let hostile: Ticket =
+        cluster.run(&["access", "add", "hostile", "--role", "hostile"])?.trim().parse()?;
+    load::client_runtime()?.block_on(async {
+        let (admin, honest) = (cluster.client().await?, Client::connect(&honest).await?);
+        admin.upload("bank", bank.to_vec()).await?;
+        admin.put("h-large", vec![7; 1 << 20]).await?;
+        load::run(&honest, load::put, 64, time).await?;
+        let rate =
+            async || Ok::<_, Failure>(load::run(&honest, load::put, 64, time / 4).await?.rate);
+        for (what, in_flight, request) in attacks()? {
+            let leader = hostile.nodes()[usize::from(cluster.leader(&admin).await?) - 1];
+            let mut ratios = vec![];
+            for _ in 0..TURNS {
+                // A changed budget starts without the debt of the last turn.
+                for budget in ["1", BUDGET] {
+                    cluster.run(&["access", "change", "hostile", "--budget", budget])?;
+                }
+                let before = rate().await?;
+                let (socket, mut lanes) = attack(&hostile, leader, in_flight, &request).await?;
+                let beside = rate().await?;
+                lanes.shutdown().await;
+                socket.close().await;
+                ratios.push(2.0 * beside / (before + rate().await?));
+            }
+            ratios.sort_by(f64::total_cmp);
+            let (median, least, most) = (ratios[TURNS / 2], ratios[0], ratios[TURNS - 1]);
+            println!("{what}, {in_flight} in flight: {median:.2} ({least:.2} to {most:.2})");
+        }
+        tokio_real::join!(admin.close(), honest.close());
+        Ok::<_, Failure>(())
+    })?;
+    cluster.stop()
+}
+
+/// Returns the name of each attack, its requests in flight, and its request.
+fn attacks() -> Result<Vec<(&'static str, usize, Request)>, Failure> {
+    let write = |command| Request::Write { shard: SHARD, request: None, command };
+    let put = |bytes| {
+        let put = WriteOp::set(Key::new("h")?, Value::new(vec![7; bytes])?);
+        Ok::<_, Failure>(write(Command::Transact(Transact::writes([put]))))
+    };
+    let get = |key| {
+        let (keys, consistency) = (vec![Key::new(key)?], Consistency::Linearizable);
+        Ok::<_, Failure>(Request::Get { shard: SHARD, keys, reads: vec![], consistency })
+    };
+    let then = vec![Operation::KeepAlive(LeaseId::new(1)); 20_000];
+    let call = Call::new(Key::new("h")?, "bank".parse()?, "touch".into(), encode_vals(&[])?);
+    Ok(vec![
+        ("small puts", 4_096, put(100)?),
+        ("denied gets", 4_096, get("key-1")?),
+        ("calls", 4_096, write(Command::Call(call))),
+        ("gets of 1 MiB", 4_096, get("h-large")?),
+        ("puts of 1 MiB", 64, put(1 << 20)?),
+        (
+            "20,000 keep-alives each",
+            64,
+            write(Command::Transact(Transact { then, ..Default::default() })),
+        ),
+        ("read views", 4_096, Request::OpenView { shard: SHARD, range: KeyRange::prefix("h") }),
+    ])
+}
+
+/// Opens a session, and starts the tasks that repeat a request.
+async fn attack(
+    ticket: &Ticket,
+    leader: PeerAddr,
+    in_flight: usize,
+    request: &Request,
+) -> Result<(Arc<IrohTransport>, JoinSet<()>), Failure> {
+    let secret = ticket.secret().ok_or("the ticket has no secret")?.clone();
+    let socket = IrohTransport::bind(IrohConfig { secret, bind: "127.0.0.1:0".parse()? }).await?;
+    let sender = socket.clone();
+    let send = move |message: &Request| {
+        let body = encode(&Timed { time: Timestamp::default(), message });
+        sender.request(&leader, Purpose::Client, body, Duration::from_secs(30))
+    };
+    let open = Request::Write { shard: SHARD, request: None, command: Command::OpenSession };
+    let session: SessionId = match decode::<Timed<Response>>(&send(&open).await?)?.message {
+        Response::Outcome(it) if let Outcome::SessionOpened { session } = decode(&it)? => session,
+        other => return Err(format!("no session: {other:?}").into()),
+    };
+    let (mut lanes, sequence) = (JoinSet::new(), Arc::new(AtomicU64::new(1)));
+    for _ in 0..in_flight {
+        let (send, sequence, mut request) = (send.clone(), sequence.clone(), request.clone());
+        lanes.spawn(async move {
+            loop {
+                if let Request::Write { request, .. } = &mut request {
+                    let sequence = sequence.fetch_add(1, Ordering::Relaxed);
+                    *request = Some(RequestId { session, sequence, acknowledged: 0 });
+                }
+                // The attacker does not care about the answer.
+                let _ = send(&request).await;
+            }
+        });
+    }
+    Ok((socket, lanes))
+}

@@ -1,0 +1,117 @@
+//! Tenant isolation on the command line: tickets of nodes, rotation, side paths, and a restore.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use aspen_client::Ticket;
+use aspen_tests::guests;
+use serde_json::Value as Json;
+
+use crate::server::{Server, run};
+use crate::txn::Node;
+
+/// Runs a command with another ticket.
+fn with(ticket: &str, line: &str) -> (i32, String, String) {
+    run(Path::new(ticket), &line.split(' ').collect::<Vec<_>>())
+}
+
+fn bank(node: &Node) -> String {
+    std::fs::write(node.file("bank.wasm"), guests::component("bank")).unwrap();
+    node.file("bank.wasm")
+}
+
+#[test]
+fn process_ticket_of_a_joined_node_is_its_own_and_ends_with_the_node() {
+    let node = Node::start(1);
+    let (first, second, third) = (node.dir.to_str().unwrap(), node.file("n2"), node.file("n3"));
+    let joined = Server::start(&["node", "--data", &second, "--join", first]);
+    let _third = Server::start(&["node", "--data", &third, "--join", &second]);
+    let secret = |dir: &str| {
+        let text = std::fs::read_to_string(Path::new(dir).join("ticket")).unwrap();
+        text.parse::<Ticket>().unwrap().secret().unwrap().public()
+    };
+    assert!(secret(first) != secret(&second) && secret(&second) != secret(&third));
+    let identity = std::fs::read_to_string(node.file("n3/node.json")).unwrap();
+    let identity: Json = identity.parse().unwrap();
+    let own: Json = std::fs::read_to_string(node.dir.join("node.json")).unwrap().parse().unwrap();
+    assert_eq!(identity["clients"], own["clients"], "the first ticket works on every node");
+    assert_eq!(with(&second, "put a 1").0, 0);
+    let removed = with(&second, "cluster remove-node 2 --force");
+    assert_eq!(removed.0, 0, "{removed:?}");
+    joined.kill();
+    let (code, _, errors) = with(&second, "get a");
+    assert!(code == 1 && errors.contains("node n2, which was removed"), "{code} {errors}");
+    assert_eq!(with(&third, "get a").1, "1");
+}
+
+#[test]
+fn process_rotation_and_release_keep_the_name_of_a_principal() {
+    let node = Node::start(2);
+    node.does("access role app read write");
+    let old = node.does("access add ada --role app");
+    assert_eq!(with(&old, "put code 1 --ttl 1h").0, 0);
+    let new = node.does("access rotate ada");
+    assert!(node.does("access").contains("(old key until "));
+    node.fails("access rotate ada", 1, "two valid keys already");
+    assert!([&old, &new].iter().all(|ticket| with(ticket, "get code").0 == 0));
+    node.does("access rotate ada --finish");
+    assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (1, 0));
+    node.fails("access rotate founder --overlap 0s", 1, "nobody takes their own permissions");
+    let founder = node.does("access rotate founder");
+    assert_eq!(with(&founder, "access rotate founder --finish").0, 0);
+    assert_eq!(node.run(&["get", "code"]).0, 1, "the first ticket is revoked");
+
+    assert!(with(&new, "access holdings").2.contains("permission admin"));
+    let held: Json = with(&founder, "access holdings --json").1.parse().unwrap();
+    let ada = held.as_array().unwrap().iter().find(|row| row["principal"] == "ada").unwrap();
+    assert_eq!((&ada["leases"], &ada["sessions"]), (&1.into(), &1.into()));
+    assert_eq!(with(&founder, "access release nobody").0, 4);
+    assert_eq!(with(&founder, "access remove ada").0, 0);
+    assert!(with(&founder, "access release ada").2.contains("1 leases stay"));
+    assert_eq!(with(&founder, "get code").0, 0);
+    assert!(with(&founder, "access release ada --leases").1.ends_with("1 leases"));
+    let begun = Instant::now();
+    while with(&founder, "get code").0 != 4 {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the key stays");
+    }
+}
+
+#[test]
+fn process_call_permission_allows_no_run_that_discards_its_writes() {
+    let node = Node::start(1);
+    node.does(&format!("upload {} --name bank", bank(&node)));
+    node.does("access role till call:bank");
+    let till = node.does("access add till --role till");
+    let open = "bank open --key account/ada ada 1";
+    for (line, needs) in [
+        (format!("query {open}"), "query:bank:open"),
+        (format!("query {open} --at 0s"), "dry-run:bank:open"),
+        (format!("call {open} --dry-run"), "dry-run:bank:open"),
+    ] {
+        let errors = with(&till, &line).2;
+        assert!(errors.contains(&format!("permission {needs}")), "{line}: {errors}");
+    }
+    node.does("access role till query:bank");
+    let errors = with(&till, &format!("query {open}")).2;
+    assert!(errors.contains("writes <hidden>") && !errors.contains("account/"), "{errors}");
+}
+
+#[test]
+fn process_restore_keeps_the_owners_of_leases_and_the_scope_of_deployers() {
+    let node = Node::start(2);
+    node.does("access role app deploy:own read:account/own* write:account/own*");
+    let ada = node.does("access add ada --role app");
+    assert_eq!(with(&ada, &format!("upload {} --name own", bank(&node))).0, 0);
+    let lease = with(&ada, "lease grant 1h --key account/own").1;
+    node.does(&format!("backup {}", node.file("backup")));
+    let data = node.file("restored");
+    assert_eq!(node.run(&["restore", &node.file("backup"), "--data", &data]).0, 0);
+    let _server = Server::start(&["node", "--data", &data]);
+    assert_eq!(with(&data, "call own open --key account/own own 1").0, 0);
+    assert!(with(&data, "call own open --key account/x x 1").2.contains("outside its key scope"));
+    let [ada, eve] =
+        ["ada", "eve"].map(|name| with(&data, &format!("access add {name} --role app")).1);
+    let revoke = format!("lease revoke {}", lease.trim_start_matches("lease "));
+    assert!(with(&eve, &revoke).2.contains("another principal"));
+    assert_eq!(with(&ada, &revoke).0, 0);
+}

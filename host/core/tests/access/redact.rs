@@ -1,0 +1,146 @@
+//! The filter for responses: a client sees no key and no log line beyond its permissions.
+
+use aspen_core::change::{Cause, ChangeSet};
+use aspen_core::codec::encode;
+use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, GuestFault};
+use aspen_core::ids::{Fuel, LeaseId, LogIndex, Owner, Revision, Timestamp, Version};
+use aspen_core::protocol::{
+    ChangesPage, Command, DryRun, ErrorReply, LeaseInfo, NodeActivity, NodeMetrics, Outcome,
+    QueryReply, Response,
+};
+use aspen_core::redact::Redactor;
+use aspen_core::refusal::{QuotaUnit, Refusal};
+use aspen_core::transaction::{Actual, ConflictError, Expectation, WriteOp};
+
+use super::{SHARD, call, caller, grant, hash, key, write};
+
+/// Filters the response to a call of `shop`.
+fn redacted(permissions: &[&str], mut response: Response) -> Response {
+    let request = write(Command::Call(call("shop", vec![])));
+    Redactor::new(&grant(permissions), caller(1), Owner::new(1), &request).response(&mut response);
+    response
+}
+
+/// Returns each kind of response in which the host names the key `text`.
+fn naming(text: &str) -> Vec<Response> {
+    let (keys, fuel, revision) = (|| text.parse().unwrap(), Fuel::new(1), Revision::new(1));
+    let faults = [
+        GuestFault::WrongShard { key: key(text), shard: SHARD },
+        GuestFault::OutOfReach { keys: keys() },
+        GuestFault::RangeSpansShards { keys: keys() },
+        GuestFault::OtherTag { keys: keys() },
+    ];
+    let (expected, actual) = (Expectation::Absent, Actual::of(None));
+    let conflicts = vec![ConflictError { key: key(text), expected, actual, record: None }];
+    let over =
+        Refusal::OverQuota { prefix: Box::new(keys()), unit: QuotaUnit::Keys, limit: 1, share: 1 };
+    let outcomes = faults.clone().map(|fault| Outcome::Faulted { fault, fuel }).into_iter();
+    let outcomes =
+        outcomes.chain([Outcome::Refused(over), Outcome::Conflict { revision, conflicts }]);
+    let mut all = vec![];
+    for outcome in outcomes {
+        all.push(Response::Outcome(encode(&outcome)));
+        all.push(Response::Query(QueryReply { outcome, dry_run: None }));
+    }
+    let faulted = faults.iter().map(|fault| (fault.clone(), 1)).collect();
+    let functions =
+        vec![FunctionStatistics { faulted, ..FunctionStatistics::new(hash(), "f".into()) }];
+    let ended = CallEndKind::Faulted(faults[0].clone());
+    all.extend([
+        Response::Error(ErrorReply::QueryWrites { key: key(text) }),
+        Response::Error(ErrorReply::ValueNotKept { key: key(text) }),
+        Response::Statistics(functions.clone()),
+        Response::Metrics(Box::new(NodeMetrics { functions, ..NodeMetrics::default() })),
+        Response::Notes(vec![CallNote { ended, lines: vec![], ..note(1, "shop") }]),
+    ]);
+    all
+}
+
+#[test]
+fn host_names_only_keys_that_the_client_may_touch() {
+    let held = ["call:shop", "observe", "read:own*"];
+    for response in naming("secret") {
+        let bytes = encode(&redacted(&held, response.clone()));
+        assert!(!String::from_utf8_lossy(&bytes).contains("secret"), "{response:?}");
+        assert_eq!(redacted(&["admin"], response.clone()), response);
+    }
+    for response in naming("own/1") {
+        assert_eq!(redacted(&held, response.clone()), response);
+    }
+}
+
+#[test]
+fn deployer_sees_the_faults_and_the_log_of_its_function() {
+    let fault = GuestFault::OutOfReach { keys: "secret".parse().unwrap() };
+    let run = DryRun { log: vec!["secret".into()], ..DryRun::default() };
+    let outcome = Outcome::Faulted { fault, fuel: Fuel::new(1) };
+    let reply = Response::Query(QueryReply { outcome, dry_run: Some(run) });
+    assert_eq!(redacted(&["deploy:shop"], reply.clone()), reply);
+    assert!(!format!("{:?}", redacted(&["deploy:other", "query"], reply)).contains("secret"));
+}
+
+fn note(by: u8, component: &str) -> CallNote {
+    CallNote {
+        shard: SHARD,
+        index: LogIndex::new(1),
+        time: Timestamp::new(1),
+        caller: caller(by),
+        named: component.parse().unwrap(),
+        component: hash(),
+        function: "f".into(),
+        ended: CallEndKind::Returned,
+        lines: vec!["secret".into()],
+    }
+}
+
+#[test]
+fn answer_has_only_what_its_client_may_see() {
+    let see = |response| redacted(&["dry-run:shop", "deploy:till", "read:a*"], response);
+    let notes = vec![note(1, "other"), note(2, "other"), note(2, "till")];
+    let kept = vec![CallNote { lines: vec![], ..note(1, "other") }, note(2, "till")];
+    assert_eq!(see(Response::Notes(notes)), Response::Notes(kept));
+
+    let lease = |keys: &[&str]| {
+        let keys = keys.iter().map(|text| key(text)).collect();
+        let (lease, owner) = (LeaseId::new(1), Owner::new(2));
+        Response::Lease(Some(LeaseInfo { lease, ttl_ms: 1, left_ms: 1, keys, owner }))
+    };
+    assert_eq!(see(lease(&["a1", "b1"])), lease(&["a1"]));
+    assert_eq!(see(lease(&["b1"])), Response::Lease(None));
+
+    let activity = |keys: &[&str]| {
+        let hot_keys = keys.iter().map(|text| (key(text), 1)).collect();
+        let activity = NodeActivity { hot_keys, ..NodeActivity::default() };
+        Response::Metrics(Box::new(NodeMetrics { activity, ..NodeMetrics::default() }))
+    };
+    assert_eq!(see(activity(&["a1", "b1"])), activity(&["a1"]));
+
+    let reply = |keys: &[&str]| {
+        let reads = keys.iter().map(|text| (key(text), Version::new(1))).collect();
+        let writes = keys.iter().map(|text| WriteOp::Delete { key: key(text) }).collect();
+        let run = DryRun { reads, more_reads: 0, writes, log: vec!["line".into()] };
+        let outcome = Outcome::Ticked;
+        Response::Query(QueryReply { outcome, dry_run: Some(run) })
+    };
+    assert_eq!(see(reply(&["a1", "b1"])), reply(&["a1"]));
+
+    let changes = |cause| {
+        let (revision, time) = (Revision::new(1), Timestamp::new(1));
+        let set = ChangeSet { shard: SHARD, revision, time, cause, changes: vec![] };
+        Response::Changes(ChangesPage {
+            sets: vec![set],
+            after: revision,
+            through: revision,
+            more: false,
+        })
+    };
+    let (by, component, function) = (caller(2), hash(), String::from("f"));
+    let whole = Cause::CallWithArguments {
+        caller: by,
+        component,
+        function: function.clone(),
+        key: key("b1"),
+        args: "secret".into(),
+    };
+    assert_eq!(see(changes(whole)), changes(Cause::Call { caller: by, component, function }));
+}

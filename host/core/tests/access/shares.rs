@@ -1,0 +1,218 @@
+//! Owners and shares in apply: a tenant neither uses nor crowds out what others hold.
+
+use aspen_core::access::{Tenant, share_of};
+use aspen_core::function::{Call, GuestFault};
+use aspen_core::ids::CallerPrincipal;
+use aspen_core::ids::{
+    Caller, ComponentHash, ComponentRef, LeaseId, Owner, RequestId, SessionId, ShardId, Timestamp,
+    TxnId,
+};
+use aspen_core::limits::*;
+use aspen_core::protocol::{Command, Outcome, Upload, UploadPart};
+use aspen_core::refusal::{Refusal, Resource};
+use aspen_core::state::{FirstRun, NewSchedule, RequestStatus, Sessions, State};
+use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
+use aspen_core::two_phase::{Branch, Finish, Prepare};
+use aspen_core::view::Components;
+use bytes::Bytes;
+
+use super::name;
+use crate::shard::{Shard, call, key, value_of};
+
+fn owner(principal: &str) -> Owner {
+    Owner::of(&name(principal))
+}
+
+/// Lets the next entries come from a principal; "admin" is an administrator.
+fn act<'a>(shard: &'a mut Shard, principal: &str) -> &'a mut Shard {
+    shard.tenant = (principal != "admin").then(|| owner(principal).into());
+    shard
+}
+
+fn operate(shard: &mut Shard, then: Vec<Operation>) -> Outcome {
+    shard.run(Command::Transact(Transact { then, ..Transact::default() }))
+}
+
+fn grant(shard: &mut Shard) -> LeaseId {
+    match operate(shard, vec![Operation::GrantNamed { ttl_ms: 9_000 }]) {
+        Outcome::Committed { results, .. }
+            if let [OperationResult::Granted { lease }] = results[..] =>
+        {
+            lease
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+fn put(text: &str, expiry: Expiry) -> Operation {
+    WriteOp::Set { key: key(text), value: value_of(""), expiry }.into()
+}
+
+fn over(resource: Resource) -> Outcome {
+    Outcome::Refused(Refusal::OverShare { resource })
+}
+
+fn upload(shard: &mut Shard, alias: &str, bytes: impl Into<Bytes>) -> Outcome {
+    shard.run(Command::Upload(Upload { name: name(alias), bytes: bytes.into() }))
+}
+
+fn part(whole: &Bytes, offset: usize) -> Command {
+    let bytes = whole.slice(offset..whole.len().min(offset + UPLOAD_PART_BYTES_MAX));
+    let (component, total) = (ComponentHash::of(whole), whole.len() as u64);
+    Command::UploadPart(UploadPart { component, total, offset: offset as u64, bytes })
+}
+
+fn call_by_name(alias: &str) -> Call {
+    let Command::Call(call) = call("append") else { panic!() };
+    Call { component: ComponentRef::Name(name(alias)), ..call }
+}
+
+#[test]
+fn lease_serves_its_owner_and_administrators_alone() {
+    let shard = &mut Shard::new();
+    for holder in ["ada", "admin"] {
+        let lease = grant(act(shard, holder));
+        let uses =
+            [put("k", Expiry::Lease(lease)), Operation::KeepAlive(lease), Operation::Revoke(lease)];
+        for operation in uses.clone() {
+            let refused = operate(act(shard, "eve"), vec![operation]);
+            assert_eq!(refused, Outcome::Refused(Refusal::LeaseOfAnother { lease }));
+        }
+        assert!(matches!(operate(act(shard, holder), uses[..2].into()), Outcome::Committed { .. }));
+        assert!(matches!(operate(act(shard, "admin"), uses.into()), Outcome::Committed { .. }));
+    }
+}
+
+#[test]
+fn tenant_holds_a_quarter_of_the_leases_also_across_shards() {
+    let shard = &mut Shard::new();
+    let (due, owner) = (Timestamp::new(1 << 40), owner("eve"));
+    for number in 0..share_of(LEASES_MAX) as u64 - 1 {
+        let lease = LeaseId::new(1_000 + number);
+        let image =
+            aspen_core::state::LeaseImage { lease, ttl_ms: 1, due, is_private: false, owner };
+        shard.model.resident_mut().leases.grant(image);
+    }
+    let txn = |nonce| TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
+    let prepare = |nonce, text| {
+        let part = Transact { then: vec![put(text, Expiry::After(9_000))], ..Transact::default() };
+        Command::Prepare(Prepare { txn: txn(nonce), part, owner })
+    };
+    assert!(matches!(shard.entry(None, prepare(1, "a")), Outcome::Prepared(_)));
+    assert_eq!(shard.entry(None, prepare(2, "b")), over(Resource::Leases));
+    let finish = Finish { txn: txn(1), prepare_id: None, branch: Some(Branch::Then), time: None };
+    shard.entry(None, Command::Finish(finish));
+    let one_more = vec![put("c", Expiry::After(9_000))];
+    assert_eq!(operate(act(shard, "eve"), one_more), over(Resource::Leases));
+    grant(act(shard, "ada"));
+}
+
+#[test]
+fn tenant_revokes_one_full_lease_at_a_time() {
+    let shard = &mut Shard::new();
+    let leases = [grant(act(shard, "eve")), grant(shard)];
+    for (chunk, lease) in leases.into_iter().cycle().take(6).enumerate() {
+        let attach = |number| put(&format!("{chunk}/{number}"), Expiry::Lease(lease));
+        operate(shard, (0..TXN_OPS_MAX).map(attach).collect());
+    }
+    let both = operate(shard, leases.map(Operation::Revoke).into());
+    assert_eq!(both, Outcome::Refused(Refusal::RevokesTooMany));
+    assert!(matches!(
+        operate(shard, vec![Operation::Revoke(leases[0])]),
+        Outcome::Committed { .. }
+    ));
+}
+
+#[test]
+fn tenant_displaces_only_its_own_sessions_and_outcomes() {
+    let (mut sessions, now) = (Sessions::default(), Timestamp::new(1));
+    let request = |id| RequestId { session: SessionId::new(id), sequence: 1, acknowledged: 0 };
+    sessions.open(SessionId::new(1), Caller::LOCAL, owner("ada"), now);
+    sessions.keep(&request(1), now, "kept".into());
+    let large = Bytes::from(vec![0; 1 << 20]);
+    for id in 2..SESSIONS_MAX as u64 + 100 {
+        sessions.open(SessionId::new(id), Caller::LOCAL, owner("eve"), now);
+        if id >= SESSIONS_MAX as u64 {
+            sessions.keep(&request(id), now, large.clone());
+        }
+        assert!(sessions.held().0.held(owner("eve")) <= share_of(SESSIONS_MAX));
+    }
+    assert_eq!(sessions.held().1.held(owner("eve")), share_of(SESSIONS_BYTES_MAX));
+    assert_eq!(sessions.look(&request(1), &Caller::LOCAL), RequestStatus::Repeat("kept".into()));
+}
+
+#[test]
+fn tenant_holds_a_quarter_of_the_catalog_until_it_is_released() {
+    let shard = &mut Shard::new();
+    let schedule = |number: usize| {
+        let mut call = call_by_name("native");
+        call.scope.principal = Some(Box::new(CallerPrincipal { name: name("eve"), roles: vec![] }));
+        let (name, first) = (name(&format!("s{number}")), FirstRun::After(9_000));
+        Command::Schedule(NewSchedule { name, call, first, every_ms: None })
+    };
+    act(shard, "eve");
+    for number in 0..share_of(SCHEDULES_MAX) {
+        assert!(matches!(shard.run(schedule(number)), Outcome::Scheduled { .. }));
+        let uploaded = upload(shard, &format!("n{number}"), number.to_string());
+        assert!(matches!(uploaded, Outcome::Uploaded { .. }));
+    }
+    assert_eq!(shard.run(schedule(999)), over(Resource::Schedules));
+    assert!(matches!(shard.run(schedule(0)), Outcome::Scheduled { .. }), "a replacement");
+    assert_eq!(upload(shard, "more", "0"), over(Resource::Names));
+    assert_eq!(upload(shard, "n0", "more"), over(Resource::Components));
+    let begun = [0, 1, 2].map(|byte| shard.run(part(&vec![byte; 9].into(), 0)));
+    assert_eq!(begun[2], over(Resource::Uploads));
+    operate(shard, vec![put("k", Expiry::After(9_000))]);
+    assert!(matches!(upload(act(shard, "ada"), "more", "more"), Outcome::Uploaded { .. }));
+    for leases in [false, true] {
+        assert!(shard.numbers("k").is_some());
+        act(shard, "admin").run(Command::Release { owner: owner("eve"), leases });
+        shard.entry(None, Command::Tick);
+    }
+    let resident = shard.model.resident();
+    let left = (resident.schedules.iter().count(), resident.uploads.iter().count());
+    assert_eq!((left, shard.numbers("k")), ((0, 0), None));
+}
+
+#[test]
+fn large_component_replaces_the_oldest_of_its_name_in_a_full_share() {
+    let shard = &mut Shard::new();
+    let deploy = |shard: &mut Shard, alias, byte| {
+        let whole = Bytes::from(vec![byte; COMPONENT_BYTES_MAX + 1]);
+        (0..3).for_each(|number| drop(shard.run(part(&whole, number << 20))));
+        shard.run(Command::FinishUpload { name: name(alias), component: ComponentHash::of(&whole) })
+    };
+    for byte in 0..6 {
+        assert!(matches!(deploy(act(shard, "eve"), "app", byte), Outcome::Uploaded { .. }));
+    }
+    assert_eq!(shard.model.header().large_components, 4);
+    assert_eq!(deploy(shard, "other", 9), over(Resource::LargeComponents));
+}
+
+#[test]
+fn function_touches_only_the_keys_of_its_deployer() {
+    let shard = &mut Shard::new();
+    let patterns = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect();
+    let deploy = |shard: &mut Shard, read: &[&str], write: &[&str]| {
+        shard.tenant =
+            Some(Tenant { owner: owner("eve"), read: patterns(read), write: patterns(write) });
+        upload(shard, "mine", "code");
+    };
+    let is_refused = |shard: &mut Shard, call| {
+        let outcome = act(shard, "admin").run(Command::Call(call));
+        matches!(outcome, Outcome::Faulted { fault: GuestFault::OutOfReach { .. }, .. })
+    };
+    deploy(shard, &["log"], &["log"]);
+    assert!(!is_refused(shard, call_by_name("mine")));
+    deploy(shard, &[], &["*"]);
+    assert!(is_refused(shard, call_by_name("mine")), "a read");
+    deploy(shard, &["*"], &[]);
+    assert!(is_refused(shard, call_by_name("mine")), "a write");
+    upload(shard, "mine", "newer");
+    assert!(shard.model.alias(&name("mine")).unwrap().unwrap().now().deployer.is_none());
+    shard.run(Command::Point { name: name("mine"), component: ComponentHash::of(b"code") });
+    assert!(is_refused(shard, call_by_name("mine")), "an administrator's rollback");
+    let mut scoped = call_by_name("mine");
+    scoped.scope.keys = Some(patterns(&["log"]));
+    assert!(!is_refused(shard, scoped), "the key scope of the access list comes first");
+}

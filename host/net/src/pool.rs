@@ -1,0 +1,71 @@
+//! [`SharedPool`]: a bounded number of slots on one node, with a share for each tenant.
+//!
+//! Guarantees that the check and the taking of a slot are one step, and that a dropped slot is
+//! returned. The rule for shares is [`aspen_core::access::is_within_share`].
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use aspen_core::access::{Ledger, share_of};
+use aspen_core::ids::Owner;
+
+/// A pool of slots. A clone is another handle.
+#[derive(Clone, Debug)]
+pub struct SharedPool {
+    capacity: usize,
+    held: Arc<Mutex<Ledger>>,
+}
+
+/// A slot of a pool, held until it is dropped.
+#[derive(Debug)]
+pub struct PoolSlot {
+    pool: SharedPool,
+    owner: Owner,
+}
+
+impl SharedPool {
+    pub fn new(capacity: usize) -> SharedPool {
+        SharedPool { capacity, held: Arc::default() }
+    }
+
+    /// Takes a slot, unless `owner` has its whole share or only the reserve is left.
+    pub fn take(&self, owner: Owner) -> Option<PoolSlot> {
+        self.take_if(owner, |held| held.admits(owner, 1, self.capacity))
+    }
+
+    /// As [`Self::take`], but a tenant's share may come from the reserve.
+    pub fn take_reserved(&self, owner: Owner) -> Option<PoolSlot> {
+        self.take_if(owner, |held| {
+            held.total() < self.capacity
+                && (owner.is_admin() || held.held(owner) < share_of(self.capacity))
+        })
+    }
+
+    /// Returns the number of slots of each owner.
+    pub fn held(&self) -> Ledger {
+        self.lock().clone()
+    }
+
+    fn take_if(&self, owner: Owner, admits: impl FnOnce(&Ledger) -> bool) -> Option<PoolSlot> {
+        let mut held = self.lock();
+        admits(&held).then(|| {
+            held.add(owner, 1);
+            PoolSlot { pool: self.clone(), owner }
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Ledger> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl PoolSlot {
+    pub fn owner(&self) -> Owner {
+        self.owner
+    }
+}
+
+impl Drop for PoolSlot {
+    fn drop(&mut self) {
+        self.pool.lock().remove(self.owner, 1);
+    }
+}

@@ -1,0 +1,219 @@
+//! A hostile principal sends arbitrary requests beside an honest tenant and the administrators.
+//!
+//! | invariant | checked by |
+//! |---|---|
+//! | the tenant's keys, accounts and leases are unchanged | `Victim::check` |
+//! | leases, timers and backups of others work | the workloads `leases`, `schedules`, `restores` |
+//! | no byte of a foreign key or value is returned | `crate::hostile::check_response` |
+//! | an administrator is served | the workload `counters`; a scan while the attacker hoards views |
+//! | nothing of the attacker runs after its removal, or stays after its release | the end |
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use aspen_client::{
+    AccessChange, Client, FirstRun, Item, KeyRange, Lease, Options, Owner, RequestError,
+    ScanOptions, ScheduledCall, Val,
+};
+use aspen_core::codec::{decode, encode};
+use aspen_core::ids::{Caller, ComponentHash, Name, ShardId};
+use aspen_core::protocol::{ErrorReply, Request, Response, Timed};
+use aspen_net::{Purpose, Transport};
+use futures::future::join_all;
+use madsim::runtime::Handle;
+use madsim::time::{Instant, sleep, timeout};
+
+use super::addresses::{CLIENTS, client_address, client_key, node_address};
+use super::join::until_done;
+use super::site::{PATIENCE, Site, insist};
+use super::transport::{SimTransport, socket_of};
+use crate::hostile::{Hostile, PERMISSIONS, SECRET, check_response};
+
+/// The numbers of the two tenants' clients.
+const HOSTILE: u8 = CLIENTS - 2;
+const VICTIM: u8 = CLIENTS - 1;
+
+const ATTACK: Duration = Duration::from_secs(5);
+
+/// Requests of one attack at most, which bounds the time of a seed.
+const REQUESTS_MAX: usize = 800;
+
+/// Shorter than the life of a view that nobody reads.
+const SCAN_WAIT: Duration = Duration::from_secs(8);
+
+const OPTIONS: Options = Options { limit: PATIENCE, attempt: Duration::from_secs(2) };
+
+/// The honest tenant, with what it stored before the attack.
+struct Victim {
+    client: Client,
+    /// One with a key, and one without.
+    leases: [Lease; 2],
+    items: Vec<Item>,
+}
+
+/// The hostile principal's socket and its source of requests.
+struct Attacker {
+    transport: Arc<SimTransport>,
+    source: Mutex<Hostile>,
+}
+
+fn name(text: &str) -> Name {
+    Name::new(text).expect("it is a name")
+}
+
+/// Runs the scenario. `admin` is an administrator's client.
+pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
+    let bank = &site.components["bank"];
+    insist(|| admin.upload("vault", bank.clone())).await;
+    let budget = [None, None, Some(300), Some(5_000)][rand::random_range(0..4)];
+    enroll(admin, "hostile", HOSTILE, &PERMISSIONS, budget).await;
+    let of_victim = ["read:{v}*", "write:{v}*", "read:account/{v}*", "call:vault"];
+    enroll(admin, "victim", VICTIM, &of_victim, None).await;
+    let victim = Victim::settle(connect(site, VICTIM).await.0).await;
+    let (client, transport) = connect(site, HOSTILE).await;
+    let leases = victim.leases.map(|lease| lease.id).into();
+    let source = Hostile::new(rand::random(), *admin.router(), ComponentHash::of(bank), leases);
+    let attacker = Attacker { transport, source: Mutex::new(source) };
+    let (lanes, until) = ([1, 4, 32][rand::random_range(0..3)], Instant::now() + ATTACK);
+    let attack = join_all((0..lanes).map(|_| attacker.run(REQUESTS_MAX / lanes, until)));
+    futures::join!(attack, sometimes_crash(site));
+
+    let hoard = Request::OpenView { shard: ShardId::new(0), range: KeyRange::prefix("h/") };
+    let hoard = Timed { time: Default::default(), message: hoard };
+    for _ in 0..if budget.is_none() { 20 } else { 0 } {
+        attacker.send(&hoard).await;
+    }
+    let consistent = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let scan = insist(|| admin.scan(KeyRange::prefix("none/"), consistent));
+    assert!(timeout(SCAN_WAIT, scan).await.is_ok(), "reserve: an administrator's scan is blocked");
+    victim.check().await;
+    remove_and_release(admin, &client).await;
+}
+
+/// Turns one of the first administrators into a tenant.
+async fn enroll(
+    admin: &Client,
+    principal: &str,
+    number: u8,
+    permissions: &[&str],
+    budget: Option<u32>,
+) {
+    let key = Caller::new(*client_key(number).as_bytes());
+    let permissions =
+        permissions.iter().map(|it| it.parse().expect("it is a permission")).collect();
+    change(admin, AccessChange::SetRole { role: name(principal), permissions }).await;
+    let founder = insist(|| admin.access()).await.1.find(key).expect("it is a founder").clone();
+    change(admin, AccessChange::RemovePrincipal { principal: founder }).await;
+    let (principal, roles, key) = (name(principal), vec![name(principal)], Some(key));
+    let budget = Some(budget);
+    change(admin, AccessChange::SetPrincipal { principal, key, roles, lasts_ms: None, budget })
+        .await;
+}
+
+async fn change(admin: &Client, change: AccessChange) {
+    let none = |_: &RequestError| false;
+    until_done("a change of the access list", || admin.change_access(change.clone()), none).await;
+}
+
+/// Returns a client on a machine of its own, and its socket.
+async fn connect(site: &Site<'_>, number: u8) -> (Client, Arc<SimTransport>) {
+    let address = client_address(number);
+    let handle = Handle::current();
+    let machine = handle.create_node().name(format!("c{number}")).ip(socket_of(&address).ip());
+    let bound = SimTransport::bind(address, site.cluster.network.clone(), site.trace.clone());
+    let transport = machine.build().spawn(bound).await.expect("it ends").expect("the port is free");
+    let nodes: Vec<_> = (1..=site.cluster.founders).map(node_address).collect();
+    (insist(|| Client::over(transport.clone(), nodes.clone(), OPTIONS)).await, transport)
+}
+
+/// Restarts a node during half of the attacks.
+async fn sometimes_crash(site: &Site<'_>) {
+    if rand::random_bool(0.5) {
+        let number = rand::random_range(1..=site.cluster.founders);
+        sleep(Duration::from_millis(rand::random_range(0..1_500))).await;
+        site.cluster.crash(number).await;
+        sleep(Duration::from_secs(1)).await;
+        site.cluster.restart(number);
+        sleep(Duration::from_secs(2)).await;
+    }
+}
+
+async fn remove_and_release(admin: &Client, hostile: &Client) {
+    let call = ScheduledCall::new("vault", "touch", "{h}", &[]).expect("the call is short");
+    let every = Some(Duration::from_secs(1));
+    insist(|| hostile.schedule("h-last", call.clone(), FirstRun::After(0), every)).await;
+    change(admin, AccessChange::RemovePrincipal { principal: name("hostile") }).await;
+    let owner = Owner::of(&name("hostile"));
+    let runs = async || {
+        let all = insist(|| admin.schedules()).await.into_iter();
+        all.filter(|(_, it)| it.owner() == owner).map(|(_, it)| it.runs).sum::<u64>()
+    };
+    let before = runs().await;
+    sleep(Duration::from_millis(2_500)).await;
+    assert_eq!(runs().await, before, "revocation: a schedule runs without its author");
+    // The run's check for leaks finds whatever stays.
+    insist(|| admin.release(owner, true)).await;
+}
+
+impl Attacker {
+    async fn run(&self, requests: usize, until: Instant) {
+        for _ in (0..requests).take_while(|_| Instant::now() < until) {
+            let request = self.source.lock().unwrap_or_else(PoisonError::into_inner).request();
+            self.send(&request).await;
+        }
+    }
+
+    /// Sends a request to any node, and then to the leader that the node names.
+    async fn send(&self, request: &Timed<Request>) {
+        let mut node = node_address(rand::random_range(1..=3));
+        for _ in 0..2 {
+            let wait = Duration::from_millis(rand::random_range(100..600));
+            let sent = self.transport.request(&node, Purpose::Client, encode(request), wait);
+            let Ok(bytes) = sent.await else { return };
+            check_response(&request.message, &bytes);
+            let response = decode(&bytes).expect("it was checked");
+            let mut source = self.source.lock().unwrap_or_else(PoisonError::into_inner);
+            source.observe(&request.message, &response);
+            let Response::Error(ErrorReply::NotLeader { leader: Some((_, at)) }) = response.message
+            else {
+                return;
+            };
+            node = at.parse().expect("it is an address");
+        }
+    }
+}
+
+impl Victim {
+    async fn settle(client: Client) -> Victim {
+        // An attempt without an answer may leave a lease, which must end before the run does.
+        let grant = || insist(|| client.grant_lease("{v}", Duration::from_secs(45)));
+        let leases = [grant().await, grant().await];
+        insist(|| client.put("{v}plain", SECRET)).await;
+        insist(|| client.put_expiring(format!("{{v}}{SECRET}"), SECRET, leases[0].into())).await;
+        for account in ["{v}a", "{v}b"] {
+            let args = [Val::String(account.into()), Val::U64(100)];
+            insist(async || match client.call("vault", "open", "{v}", &args).await {
+                Err(aspen_client::CallError::Aborted { .. }) => Ok(()),
+                other => other.map(drop),
+            })
+            .await;
+        }
+        Victim { items: Self::items(&client).await, client, leases }
+    }
+
+    async fn items(client: &Client) -> Vec<Item> {
+        let scan =
+            |prefix| insist(move || client.scan(KeyRange::prefix(prefix), ScanOptions::default()));
+        [scan("{v}").await, scan("account/{v}").await].concat()
+    }
+
+    async fn check(self) {
+        assert_eq!(Self::items(&self.client).await, self.items, "isolation: keys have changed");
+        for (lease, keys) in self.leases.into_iter().zip([1, 0]) {
+            let found = insist(|| self.client.lease(lease)).await.map(|it| it.keys.len());
+            assert_eq!(found, Some(keys), "isolation: lease {} has changed", lease.id);
+            // Otherwise it ends by itself.
+            let _ = self.client.revoke_lease(lease).await;
+        }
+    }
+}

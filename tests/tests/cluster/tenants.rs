@@ -1,0 +1,385 @@
+//! Tenant isolation on real clusters: each test is an attack that once worked.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aspen_client::{
+    AccessChange, At, Client, FirstRun, KeyRange, Options, Owner, ScanOptions, ScheduledCall,
+    Secret, Ticket, Val,
+};
+use aspen_core::codec::{decode, encode};
+use aspen_core::ids::{
+    Caller, ComponentHash, Name, NodeId, RequestId, SessionId, ShardId, Timestamp,
+};
+use aspen_core::protocol::{Command, ErrorReply, JoinProof, Outcome, Request, Response, Timed};
+use aspen_core::refusal::Refusal;
+use aspen_core::transaction::{Operation, Transact};
+use aspen_net::{IrohConfig, IrohTransport, NetError, PeerAddr, Purpose, Transport};
+use aspen_node::Timing;
+use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
+use aspen_tests::guests;
+use aspen_tests::history::Choices;
+use aspen_tests::hostile::{Hostile, PERMISSIONS, SECRET, check_response};
+use bytes::Bytes;
+use futures::future::join_all;
+
+const SHARD: ShardId = ShardId::new(0);
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A principal, with a client and a socket for raw requests.
+struct Tenant {
+    client: Client,
+    secret: Secret,
+    socket: Arc<IrohTransport>,
+    node: PeerAddr,
+}
+
+fn name(text: &str) -> Name {
+    Name::new(text).unwrap()
+}
+
+fn key_of(secret: &Secret) -> Caller {
+    Caller::new(*secret.public().as_bytes())
+}
+
+async fn socket(secret: &Secret) -> Arc<IrohTransport> {
+    let bind = "127.0.0.1:0".parse().unwrap();
+    IrohTransport::bind(IrohConfig { secret: secret.clone(), bind }).await.unwrap()
+}
+
+fn set(
+    principal: &str,
+    key: Option<Caller>,
+    lasts_ms: Option<u64>,
+    budget: Option<u32>,
+) -> AccessChange {
+    let (principal, roles) = (name(principal), vec![name(principal)]);
+    AccessChange::SetPrincipal {
+        principal,
+        key,
+        roles,
+        lasts_ms: Some(lasts_ms),
+        budget: Some(budget),
+    }
+}
+
+async fn connect(cluster: &Cluster, secret: Secret) -> Tenant {
+    let whole: Ticket = cluster.ticket().parse().unwrap();
+    let ticket =
+        Ticket::new(whole.cluster(), whole.nodes().to_vec(), Some(secret.clone())).unwrap();
+    let options = Options { limit: PATIENCE, ..Options::default() };
+    let client = Client::connect_with(&ticket, options).await.unwrap();
+    Tenant { client, socket: socket(&secret).await, secret, node: whole.nodes()[0] }
+}
+
+async fn tenant(
+    cluster: &Cluster,
+    admin: &Client,
+    principal: &str,
+    permissions: &[&str],
+) -> Tenant {
+    let permissions = permissions.iter().map(|text| text.parse().unwrap()).collect();
+    admin
+        .change_access(AccessChange::SetRole { role: name(principal), permissions })
+        .await
+        .unwrap();
+    let secret = Secret::generate();
+    admin.change_access(set(principal, Some(key_of(&secret)), None, None)).await.unwrap();
+    connect(cluster, secret).await
+}
+
+async fn start(nodes: u16, shards: u16) -> (Cluster, Client) {
+    let cluster = Cluster::with_shards(nodes, shards, Timing::default()).await;
+    let admin = cluster.client().await;
+    admin.upload("vault", guests::component("bank")).await.unwrap();
+    admin.call("vault", "open", "{v}", &[Val::String("{v}a".into()), Val::U64(9)]).await.unwrap();
+    (cluster, admin)
+}
+
+async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let begun = Instant::now();
+    while !holds().await {
+        assert!(begun.elapsed() < PATIENCE, "{what}");
+        pause().await;
+    }
+}
+
+impl Tenant {
+    async fn send(&self, body: Bytes) -> Result<Bytes, NetError> {
+        self.socket.request(&self.node, Purpose::Client, body, PATIENCE).await
+    }
+
+    async fn ask(&self, request: &Request) -> Response {
+        from_node(&self.send(to_node(request)).await.unwrap())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_tenant_cannot_advance_the_clock_of_a_shard() {
+    let (cluster, admin) = start(1, 1).await;
+    let eve = tenant(&cluster, &admin, "eve", &["read:eve"]).await;
+    let now = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let message = Request::Write { shard: SHARD, request: None, command: Command::OpenSession };
+    let mut known = Timestamp::new(now());
+    for step in [9_000; 20] {
+        let body = encode(&Timed { time: known.after(step), message: &message });
+        let sent = eve.socket.request(&eve.node, Purpose::Client, body, Duration::from_millis(100));
+        known = sent.await.map_or(known, |bytes| decode::<Timed<Response>>(&bytes).unwrap().time);
+    }
+    let get =
+        Transact { then: vec![Operation::Get("k".try_into().unwrap())], ..Default::default() };
+    let time = admin.write(get).await.unwrap().time;
+    assert!(time.get() <= now() + 100, "{} ms ahead", time.get() - now());
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_lease_stays_with_its_principal_through_a_restart_and_a_rotation() {
+    let (mut cluster, admin) = start(1, 2).await;
+    let ada = tenant(&cluster, &admin, "ada", &["read", "write"]).await;
+    let eve = tenant(&cluster, &admin, "eve", &["write"]).await;
+    let lease = ada.client.grant_lease("k", Duration::from_secs(600)).await.unwrap();
+    cluster.stop_node(0).await;
+    cluster.start_node(0).await;
+    let refused = eve.client.put_expiring("k", "", lease.into()).await.unwrap_err().to_string();
+    assert!(refused.contains("belongs to another principal"), "{refused}");
+    assert_eq!(eve.client.lease(lease).await.unwrap(), None);
+    let secret = Secret::generate();
+    let rotate = |overlap_ms| AccessChange::RotateKey {
+        principal: name("ada"),
+        key: key_of(&secret),
+        overlap_ms,
+    };
+    admin.change_access(rotate(600_000)).await.unwrap();
+    let rotated = connect(&cluster, secret.clone()).await;
+    ada.client.keep_alive(lease).await.unwrap();
+    rotated.client.keep_alive(lease).await.unwrap();
+    admin.change_access(rotate(0)).await.unwrap();
+    assert!(ada.client.get("k").await.unwrap_err().is_denied());
+    rotated.client.revoke_lease(lease).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_removed_node_loses_its_open_connections() {
+    let (cluster, admin) = start(3, 1).await;
+    let secret = Secret::generate();
+    let (node, first) = (socket(&secret).await, cluster.servers[0].as_ref().unwrap());
+    let id = admin.add_node(&node.local()).await.unwrap();
+    until("it is a member", async || first.node().map().placement.nodes.contains_key(&id)).await;
+    let ask = |purpose| node.request(&first.address(), purpose, Bytes::new(), PATIENCE);
+    ask(Purpose::Raft).await.unwrap();
+    ask(Purpose::Client).await.unwrap();
+    admin.remove_node(id).await.unwrap();
+    until("it is removed", async || first.node().map().placement.has_removed(id)).await;
+    for purpose in [Purpose::Raft, Purpose::Client] {
+        until("it is refused", async || {
+            matches!(ask(purpose).await, Err(NetError::Refused { .. }))
+        })
+        .await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_expired_ticket_is_not_admitted() {
+    let (cluster, admin) = start(1, 1).await;
+    let eve = tenant(&cluster, &admin, "eve", &["read"]).await;
+    admin.change_access(set("eve", None, Some(1_500), None)).await.unwrap();
+    let is_refused = async || matches!(eve.send(Bytes::new()).await, Err(NetError::Refused { .. }));
+    until("its connection ends, and it gets no other", is_refused).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_invitation_for_a_node_key_needs_that_key() {
+    let (cluster, admin) = start(1, 1).await;
+    let address =
+        PeerAddr { id: Secret::generate().public(), addr: "127.0.0.1:9".parse().unwrap() };
+    let thief = tenant(&cluster, &admin, "thief", &[&format!("join:{}", address.id)]).await;
+    assert!(thief.client.add_node(&address).await.unwrap_err().is_denied());
+    let refused = thief.client.join_node(&address, &thief.secret, thief.secret.public()).await;
+    assert!(refused.unwrap_err().to_string().contains("not signed by the key of the node"));
+    let proof = Some(JoinProof { operator: key_of(&thief.secret), signature: Bytes::new() });
+    let answer =
+        thief.ask(&Request::Join { address: address.to_string(), version: 1, proof }).await;
+    assert!(matches!(answer, Response::Error(ErrorReply::Invalid { .. })), "{answer:?}");
+    assert!(admin.cluster().await.unwrap().placement.nodes.keys().eq([&NodeId::new(1)]));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_schedule_follows_the_permissions_and_the_budget_of_its_author() {
+    let (cluster, admin) = start(1, 1).await;
+    let eve = tenant(&cluster, &admin, "eve", &["deploy:job*", "call:vault"]).await;
+    let call =
+        ScheduledCall::new("vault", "balance", "{v}", &[Val::String("{v}a".into())]).unwrap();
+    let every = Some(Duration::from_secs(1));
+    let schedule = async |name: &str| {
+        eve.client.schedule(name, call.clone(), FirstRun::After(0), every).await.unwrap()
+    };
+    schedule("job").await;
+    let last = async || format!("{:?}", admin.schedules().await.unwrap()[0].1.last);
+    until("it runs", async || last().await.contains("Returned")).await;
+    let scope = |keys| AccessChange::SetReach { names: "vault".parse().unwrap(), keys };
+    admin.change_access(scope(vec!["other".parse().unwrap()])).await.unwrap();
+    until("a later key scope applies", async || last().await.contains("OutOfReach")).await;
+    admin.change_access(scope(vec![])).await.unwrap();
+
+    for number in 0..40 {
+        schedule(&format!("job{number}")).await;
+    }
+    admin.change_access(set("eve", None, None, Some(2))).await.unwrap();
+    let runs = async || admin.schedules().await.unwrap().iter().map(|(_, it)| it.runs).sum::<u64>();
+    let (begun, before) = (Instant::now(), runs().await);
+    until("they run", async || runs().await >= before + 6).await;
+    assert!(begun.elapsed() > Duration::from_millis(1_500), "two runs per second at most");
+
+    admin.change_access(AccessChange::RemovePrincipal { principal: name("eve") }).await.unwrap();
+    let before = runs().await;
+    let are_paused = async || admin.schedules().await.unwrap().iter().all(|(_, it)| it.is_paused());
+    until("they are paused", are_paused).await;
+    assert!(runs().await == before && last().await.contains("AuthorRevoked"));
+    admin.release(Owner::of(&name("eve")), false).await.unwrap();
+    assert_eq!(admin.schedules().await.unwrap(), []);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_client_over_its_budget_runs_at_its_budget() {
+    let (cluster, admin) = start(1, 1).await;
+    let ada = tenant(&cluster, &admin, "ada", &["write"]).await;
+    let zero = admin.change_access(set("ada", None, None, Some(0))).await.unwrap_err().to_string();
+    assert!(zero.contains("at least 1 unit"), "{zero}");
+    admin.change_access(set("ada", None, None, Some(100))).await.unwrap();
+    let begun = Instant::now();
+    let puts = join_all((0..300).map(|number| ada.client.put(format!("{number}"), ""))).await;
+    assert!(puts.iter().all(Result::is_ok) && begun.elapsed() > Duration::from_millis(2_500));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_oversized_transaction_is_charged_and_makes_no_entry() {
+    let (cluster, admin) = start(1, 1).await;
+    let eve = tenant(&cluster, &admin, "eve", &["write:eve"]).await;
+    let lease = eve.client.grant_lease("eve", PATIENCE).await.unwrap();
+    let transact =
+        Transact { then: vec![Operation::KeepAlive(lease.id); 20_000], ..Default::default() };
+    let request = Some(RequestId { session: SessionId::new(2), sequence: 9, acknowledged: 0 });
+    let last = || cluster.servers[0].as_ref().unwrap().node().shard_status(SHARD).unwrap().digest;
+    let before = last();
+    let answer = eve
+        .ask(&Request::Write { shard: SHARD, request, command: Command::Transact(transact) })
+        .await;
+    let refusal = Refusal::TooManyReadsAndWrites { reads: 0, writes: 20_000 };
+    assert_eq!((answer, last()), (Response::Outcome(encode(&Outcome::Refused(refusal))), before));
+    let usage = admin.usage().await.remove(0).1.unwrap();
+    assert!(usage.iter().any(|it| it.key == key_of(&eve.secret) && it.units > 1_250), "{usage:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_tenants_leave_views_for_backups_and_administrators() {
+    let (cluster, admin) = start(1, 1).await;
+    let (range, at) = (KeyRange::prefix("k"), At::Revision(aspen_client::Revision::new(1)));
+    let opens = [
+        Request::OpenView { shard: SHARD, range: range.clone() },
+        Request::OpenPast { shard: SHARD, range: range.clone(), at },
+    ];
+    let mut tenants = vec![];
+    for principal in ["a", "b", "c", "d"] {
+        tenants.push(tenant(&cluster, &admin, principal, &["read"]).await);
+    }
+    let backup = tenant(&cluster, &admin, "backup", &["backup"]).await;
+    let race = async |tenant: &Tenant, requests| {
+        let answers = join_all(opens.iter().cycle().take(requests).map(|it| tenant.ask(it))).await;
+        answers.iter().filter(|answer| matches!(answer, Response::View(_))).count()
+    };
+    // Views that nobody reads end after 10 s, so all ask at once.
+    let opened = join_all(tenants.iter().map(|tenant| race(tenant, 250))).await;
+    assert!(
+        opened.iter().all(|views| *views <= 4) && opened.iter().sum::<usize>() == 12,
+        "{opened:?}"
+    );
+    assert_eq!(race(&backup, 2).await, 2);
+    admin.scan(range, ScanOptions { one_moment: true, ..ScanOptions::default() }).await.unwrap();
+    for principal in ["a", "b", "c", "d"] {
+        admin.release(Owner::of(&name(principal)), false).await.unwrap();
+    }
+    assert!(admin.holdings().await.unwrap()[0].iter().map(|(_, it)| it.views).sum::<u64>() <= 2);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_function_of_a_tenant_escapes_its_keys_on_no_path() {
+    let (cluster, admin) = start(1, 4).await;
+    let may = [
+        "deploy:vault*",
+        "call:vault*",
+        "query:vault-2",
+        "dry-run:vault-2",
+        "read:eve",
+        "write:eve",
+    ];
+    let eve = tenant(&cluster, &admin, "eve", &may).await.client;
+    eve.upload("vault-2", guests::component("bank")).await.unwrap();
+    let args = [Val::String("{v}a".into())];
+    for client in [&eve, &admin] {
+        let errors = [
+            client.call("vault-2", "balance", "{v}", &args).await.unwrap_err(),
+            client.call_across("vault-2", "balance", "{v}", &args).await.unwrap_err(),
+            client.query("vault-2", "balance", "{v}", &args, Default::default()).await.unwrap_err(),
+        ];
+        assert!(
+            errors.iter().all(|it| it.to_string().contains("outside its key scope")),
+            "{errors:?}"
+        );
+    }
+    cluster.stop().await;
+}
+
+/// The handlers of a node get arbitrary requests, also with changed bytes, under a valid key.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_no_request_panics_a_node() {
+    let (cluster, admin) = start(1, 2).await;
+    admin.put("{v}plain", SECRET).await.unwrap();
+    let lease = admin.grant_lease("{v}", Duration::from_secs(600)).await.unwrap();
+    let component = ComponentHash::of(&guests::component("bank"));
+    let narrow = tenant(&cluster, &admin, "narrow", &PERMISSIONS).await;
+    let wide = tenant(&cluster, &admin, "wide", &["admin"]).await;
+    tenant(&cluster, &admin, "hostile", &["read"]).await;
+    for (tenant, is_narrow) in [(&narrow, true), (&wide, false)] {
+        let lane = async |seed| {
+            let mut source = Hostile::new(seed, *admin.router(), component, vec![lease.id]);
+            let mut choices = Choices::new(seed);
+            for _ in 0..250 {
+                let request = source.request();
+                let mut body = encode(&request).to_vec();
+                let is_changed = is_narrow && choices.below(4) == 0;
+                if is_changed {
+                    let at = choices.below(body.len() as u64) as usize;
+                    body[at] = choices.below(256) as u8;
+                }
+                let wait = Duration::from_millis(200);
+                let answer =
+                    tenant.socket.request(&tenant.node, Purpose::Client, body.into(), wait);
+                let answer = match answer.await {
+                    Err(NetError::Deadline { .. }) => continue,
+                    answer => answer.unwrap_or_else(|error| panic!("{request:?}: {error}")),
+                };
+                let response: Timed<Response> =
+                    decode(&answer).unwrap_or_else(|error| panic!("{request:?}: {error}"));
+                let has_failed =
+                    matches!(response.message, Response::Error(ErrorReply::Failed { .. }));
+                assert!(!has_failed, "{request:?}: {response:?}");
+                if is_narrow && !is_changed {
+                    check_response(&request.message, &answer);
+                }
+                source.observe(&request.message, &response);
+            }
+        };
+        join_all((0..16).map(lane)).await;
+    }
+    admin.put("alive", "").await.unwrap();
+    cluster.stop().await;
+}
