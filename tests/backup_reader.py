@@ -11,7 +11,7 @@ import struct
 import sys
 
 RECORD = struct.Struct("<HIQQQQ")
-LEASE = struct.Struct("<QQQB")
+LEASE = struct.Struct("<QQQBQ")
 CHANGE_SET = struct.Struct("<HQQI")
 
 
@@ -35,7 +35,7 @@ def base(folder, manifest):
     """Returns the records of a whole backup, by key."""
     found = {}
     for shard in manifest["content"].values():
-        leases = {lease for lease, _, _, _ in LEASE.iter_unpack(content(folder, shard["leases"]))}
+        leases = {lease for lease, *_ in LEASE.iter_unpack(content(folder, shard["leases"]))}
         records_hash = 0
         for part in shard["records"]:
             data, at = content(folder, part), 0
