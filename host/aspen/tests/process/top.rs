@@ -103,7 +103,7 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     let log = [
         " nodes  shards  replicas  functions  clients  conflicts [log]",
         "time       function   line",
-        "??:??:??Z  bank:open  fault: touched account/a, out of the reach that `aspen acc",
+        "??:??:??Z  bank:open  fault: touched account/a, outside its key scope: see `aspe",
     ];
     terminal.shows(&["Tab", "Enter"], &log);
     let conflicts = [
