@@ -16,7 +16,7 @@ fn messages_between_nodes_keep_their_order() {
         "Append Vote PreVote TransferLeader Snapshot SnapshotPart ReadIndex Digests Map Host LeadCount Leader \
          Compile Profiles Moved Clock Confirmed Access Protocol Reverted",
     );
-    check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised");
+    check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised NotMember");
     check(names::<LeaderRequest>(), "Propose Settle Read Members View");
     check(names::<LeaderReply>(), "Outcome Settled Read Members View NotLeader Unavailable");
     check(names::<ViewStep>(), "Hold Pin Confirm Close Unlock");

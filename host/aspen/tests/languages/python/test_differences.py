@@ -85,7 +85,7 @@ class DifferencesTest(unittest.TestCase):
 
     def test_time_zone_must_be_loaded_at_the_top_level(self) -> None:
         self.check_values({"datetime.datetime.now(EAST).hour": 9})
-        self.check_faults({"zoneinfo.ZoneInfo('West')": "No time zone found"})
+        self.check_faults({"zoneinfo.ZoneInfo('West')": "^PermissionError.*West"})
 
     def test_random_values_derive_from_the_entry(self) -> None:
         first, second = self.value(RANDOM_SOURCES), self.value(RANDOM_SOURCES)
