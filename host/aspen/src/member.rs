@@ -15,7 +15,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_client::{Client, Options};
+use aspen_client::{Client, ConnectError, Options, RequestError};
 use aspen_core::ids::NodeId;
 use aspen_net::limits::TICKET_NODES_MAX;
 use aspen_net::{PeerAddr, Ticket};
@@ -88,7 +88,10 @@ pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
     let options = Options { limit: ASK_WAIT, attempt: ASK_WAIT };
     let client = match Client::connect_with(&asked, options).await {
         Ok(client) => client,
-        Err(refused) => return refused.to_string().contains(&removal_notice(identity.node)),
+        Err(ConnectError::Request { source: RequestError::Denied { reason } }) => {
+            return reason.contains(&removal_notice(identity.node));
+        }
+        Err(_) => return false,
     };
     let info = client.cluster().await;
     client.close().await;
