@@ -262,11 +262,15 @@ impl Hostile {
         let first = self.pick(&[FirstRun::After(number), FirstRun::At(Timestamp::new(number))]);
         let limit = Some(QuotaLimit { keys: Some(number), bytes: Some(other) });
         let command = match self.choices.below(16) {
-            0..4 => Command::Point { name, component },
+            0..4 => Command::Point { name, component, source: Name::new("vault").ok() },
             4..7 => Command::Schedule(NewSchedule { name, call, first, every_ms: Some(other) }),
             7 => Command::Unschedule { name },
             8 => Command::RemoveName { name },
-            9 => Command::Canary { name, canary: Some((component, number as u8)) },
+            9 => Command::Canary {
+                name,
+                canary: Some((component, number as u8)),
+                source: Name::new("vault").ok(),
+            },
             10 => Command::UploadPart(UploadPart {
                 component,
                 total: number,

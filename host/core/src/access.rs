@@ -22,6 +22,6 @@ pub use list::{
     ACCESS_KEY, AccessChange, AccessError, AccessEvent, AccessList, PreviousKey, Principal,
 };
 pub use permission::{Permission, PermissionError, RunMode};
-pub use policy::Policy;
+pub use policy::{Policy, PrincipalPolicy};
 pub use share::{Ledger, Tenant, is_within_share, share_of};
 pub use signature::Signature;

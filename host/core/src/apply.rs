@@ -146,12 +146,12 @@ fn run<S: State>(
         // All that it does is to be kept.
         Command::Conclude(outcome) => Ok(Outcome::clone(outcome).into()),
         Command::Forget(txns) => Ok(decide::forget(state, txns)),
-        Command::Point { name, component } => {
-            Ok(components::point(state, deploy, name, *component)?.into())
+        Command::Point { name, component, source } => {
+            Ok(components::point(state, deploy, name, *component, source.as_ref())?.into())
         }
         Command::RemoveName { name } => Ok(components::remove(state, name)?.into()),
-        Command::Canary { name, canary } => {
-            Ok(components::canary(state, deploy, name, canary.as_ref())?.into())
+        Command::Canary { name, canary, source } => {
+            Ok(components::canary(state, deploy, name, canary.as_ref(), source.as_ref())?.into())
         }
         Command::Schedule(new) => Ok(schedules::schedule(state, context, new)?.into()),
         Command::Unschedule { name } => Ok(schedules::unschedule(state, name).into()),

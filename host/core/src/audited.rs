@@ -54,13 +54,13 @@ fn of_command(command: &Command) -> Option<String> {
     let points = |name, component| format!("name {name} points to sha256:{component}");
     Some(match command {
         Command::Upload(Upload { name, bytes }) => points(name, ComponentHash::of(bytes)),
-        Command::FinishUpload { name, component } | Command::Point { name, component } => {
+        Command::FinishUpload { name, component } | Command::Point { name, component, .. } => {
             points(name, *component)
         }
-        Command::Canary { name, canary: Some((component, percent)) } => {
+        Command::Canary { name, canary: Some((component, percent)), .. } => {
             format!("name {name} sends {percent}% to sha256:{component}")
         }
-        Command::Canary { name, canary: None } => format!("name {name} has no canary"),
+        Command::Canary { name, canary: None, .. } => format!("name {name} has no canary"),
         Command::RemoveName { name } => format!("name {name} removed"),
         Command::Schedule(new @ NewSchedule { name, call, .. }) => {
             format!(

@@ -44,7 +44,7 @@ impl Shard {
     }
 
     fn point(&mut self, from: &str, to: &str) -> Outcome {
-        self.run(Command::Point { name: name(from), component: hash(to) })
+        self.run(Command::Point { name: name(from), component: hash(to), source: None })
     }
 
     fn remove(&mut self, it: &str) -> Outcome {
@@ -119,7 +119,7 @@ fn canary_ends_when_the_name_moves_and_keeps_its_component_until_then() {
     let mut shard = Shard::default();
     let canary = |shard: &mut Shard, it: &str, share: Option<(&str, u8)>| {
         let canary = share.map(|(component, percent)| (hash(component), percent));
-        shard.run(Command::Canary { name: name(it), canary })
+        shard.run(Command::Canary { name: name(it), canary, source: None })
     };
     shard.upload("a", "one");
     assert_eq!(canary(&mut shard, "a", Some(("two", 5))), refused(Refusal::ComponentUnknown));

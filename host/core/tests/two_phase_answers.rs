@@ -89,9 +89,9 @@ fn component_changes() -> [(ComponentRef, Command, bool); 9] {
     let name = Name::new("bank").unwrap();
     let canary = |percent| {
         let canary = Some((hash("two"), percent));
-        Command::Canary { name: name.clone(), canary }
+        Command::Canary { name: name.clone(), canary, source: None }
     };
-    let point = |component| Command::Point { name: name.clone(), component };
+    let point = |component| Command::Point { name: name.clone(), component, source: None };
     let remove = || Command::RemoveName { name: name.clone() };
     let by_name = ComponentRef::Name(name.clone());
     let by_hash = ComponentRef::Hash(hash("one"));

@@ -164,9 +164,13 @@ fn part_is_no_component_that_can_be_called() {
     let bytes = shard.model.component(&row).unwrap().unwrap();
     assert!(!bytes.starts_with(b"\0asm"));
     let name = Name::new("bank").unwrap();
-    let point = shard.run(Command::Point { name: name.clone(), component: row });
+    let point = shard.run(Command::Point { name: name.clone(), component: row, source: None });
     assert_eq!(point, Outcome::Refused(Refusal::ComponentUnknown));
-    let canary = Command::Canary { name: Name::new("native").unwrap(), canary: Some((row, 50)) };
+    let canary = Command::Canary {
+        name: Name::new("native").unwrap(),
+        canary: Some((row, 50)),
+        source: None,
+    };
     assert_eq!(shard.run(canary), Outcome::Refused(Refusal::ComponentUnknown));
 }
 

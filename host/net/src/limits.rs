@@ -74,8 +74,9 @@ pub const NODE_CONNECTIONS_MAX: usize = 256;
 /// Then the node stops reading. This also bounds the rate of refusals, which wait for a second.
 pub const TENANT_REQUESTS_MAX: usize = 2 * REQUESTS_IN_FLIGHT_MAX;
 
-/// Bytes of these requests.
-pub const TENANT_BYTES_MAX: usize = STREAM_BYTES_MAX;
+/// Bytes of these requests: one frame of the largest size. A refusal is free, so this also bounds
+/// the bytes per second that a node receives from a tenant beyond its budget.
+pub const TENANT_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
 /// Admitted connections of clients, of which a tenant has its share. More are closed as `Busy`.
 pub const CLIENT_CONNECTIONS_MAX: usize = 1_024;

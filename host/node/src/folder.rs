@@ -39,7 +39,7 @@ const FORMAT: u32 = 1;
 
 /// Identifies the stored types while format 1 may still change, so that a directory of another
 /// development build is refused. It is a hash of `tests/golden/names-1.txt`; a test checks that.
-pub const SCHEMA: u32 = 0x87ba_e59e;
+pub const SCHEMA: u32 = 0x113b_c4c4;
 
 /// The identity of a node. Only its address ever changes; the members of the cluster are replicated data
 /// and not in here.

@@ -341,14 +341,14 @@ impl Handler for NodeHandler {
         let admitted = node.access().admit(from.id, purpose);
         admitted.inspect_err(|_| audit::note_refusal(node, AuditKind::Stranger, from, what))?;
         let client = node.access().grants().find(from.id).filter(|_| purpose == Purpose::Client);
-        client.map_or(Ok(()), |client| authorization::lasts(node, &client)).map_err(|expired| {
+        client.map_or(Ok(()), |client| authorization::lasts(node, &client)).map_err(|_| {
             audit::note_refusal(node, AuditKind::Denial, from, "has no permission any more");
-            expired.to_string()
+            "this key has no permission any more, ask an administrator".into()
         })
     }
 
     fn owner(&self, from: PeerId) -> Owner {
-        self.0.context.access().grants().find(from).map_or(Owner::ADMIN, |client| client.owner)
+        self.0.context.access().grants().owner(from)
     }
 
     fn dismissed(&self, from: PeerId, purpose: Purpose) -> BoxFuture<()> {

@@ -32,11 +32,11 @@ pub fn change(world: &mut World, word: &str, rest: &str) -> Vec<String> {
             let bytes = Bytes::copy_from_slice(text.as_bytes());
             Command::Upload(Upload { name: alias(), bytes })
         }
-        "point" => Command::Point { name: alias(), component },
+        "point" => Command::Point { name: alias(), component, source: None },
         "remove" => Command::RemoveName { name: alias() },
         "canary" => {
             let share = || (component, number(rest, "canary NAME TEXT PERCENT"));
-            Command::Canary { name: alias(), canary: (text != "off").then(share) }
+            Command::Canary { name: alias(), canary: (text != "off").then(share), source: None }
         }
         _ => Command::Call(call(name, text)),
     };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use aspen::backup::{self, Files, Keys, RecordsHash, Restorable};
 use aspen_client::{
     AccessChange, At, Client, FirstRun, KeyRange, Options, Owner, ScanOptions, ScheduledCall,
     Secret, Ticket, Val,
@@ -335,6 +336,32 @@ async fn cluster_function_of_a_tenant_escapes_its_keys_on_no_path() {
             "{errors:?}"
         );
     }
+    cluster.stop().await;
+}
+
+/// The change log drops the old values of a revision that replaces more than 1.5 MiB.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_tenant_that_deletes_large_values_does_not_fail_a_backup() {
+    // A backup copies 16 shards at a time, so the last one starts after the first progress report.
+    let cluster = Cluster::with_shards(1, 17, Timing::default()).await;
+    let admin = cluster.client().await;
+    let eve = tenant(&cluster, &admin, "eve", &["write"]).await.client;
+    let keys: Vec<String> = (0..200).map(|number| number.to_string()).collect();
+    let is_last = |key: &&String| admin.router().shard(key.as_bytes()).get() == 16;
+    let large: Vec<&String> = keys.iter().filter(is_last).take(2).collect();
+    for key in &keys {
+        eve.put(key, vec![7; if large.contains(&key) { 1 << 20 } else { 1 }]).await.unwrap();
+    }
+    let delete = |_| {
+        let commit = eve.transaction().delete(large[0]).delete(large[1]).commit();
+        let runtime = tokio::runtime::Handle::current();
+        let _ = tokio::task::block_in_place(|| runtime.block_on(commit)).unwrap();
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let files = Files::new(&directory.path().join("backup"), Keys::default());
+    backup::make(&admin, &files, None, delete).await.unwrap();
+    let (_, saved) = Restorable::find(&files, None).unwrap().hash().unwrap();
+    assert_eq!(saved, RecordsHash::of_cluster(&admin, None, drop).await.unwrap());
     cluster.stop().await;
 }
 

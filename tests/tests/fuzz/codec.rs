@@ -84,6 +84,7 @@ fn changes() -> ChangesPage {
 }
 
 fn commands() -> Vec<Command> {
+    let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
     let set = |expiry| {
         WriteOp::Set { key: key("a"), value: Value::try_from("v").unwrap(), expiry }.into()
     };
@@ -100,20 +101,15 @@ fn commands() -> Vec<Command> {
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = encode_vals(&vals()).unwrap();
     let call = Call { reads: reads(), ..Call::new(key("c"), component, "f".into(), args) };
-    let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"wasm") };
+    let upload = Upload { name: name(), bytes: Bytes::from_static(b"wasm") };
     let txn = TxnId { begun: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
     let (prepare_ids, time) = (vec![(SHARD, 4)], Timestamp::new(300));
     let decision = Decision::Commit { branch: Branch::Then, prepare_ids, time };
     let scheduled = Call { reads: vec![], ..call.clone() };
     let (first, every_ms) = (FirstRun::After(300), Some(3_000));
     vec![
-        Command::Schedule(NewSchedule {
-            name: Name::new("n").unwrap(),
-            call: scheduled,
-            first,
-            every_ms,
-        }),
-        Command::Unschedule { name: Name::new("n").unwrap() },
+        Command::Schedule(NewSchedule { name: name(), call: scheduled, first, every_ms }),
+        Command::Unschedule { name: name() },
         Command::Retain(Retention { ms: 300, bytes: 1 << 30 }),
         Command::SwitchProfile(ProfileId::new(300)),
         Command::Prepare(Prepare { txn, part: transact.clone(), owner: Default::default() }),
@@ -131,24 +127,18 @@ fn commands() -> Vec<Command> {
         Command::Call(call),
         Command::Upload(upload),
         Command::Tick,
-        Command::Point { name: Name::new("n").unwrap(), component: ComponentHash::new([7; 32]) },
-        Command::RemoveName { name: Name::new("n").unwrap() },
-        Command::Canary {
-            name: Name::new("n").unwrap(),
-            canary: Some((ComponentHash::new([7; 32]), 5)),
-        },
+        Command::Point { name: name(), component, source: None },
+        Command::RemoveName { name: name() },
+        Command::Canary { name: name(), canary: Some((component, 5)), source: None },
         Command::Verify,
         Command::Resume { gap_ms: 300 },
         Command::UploadPart(UploadPart {
-            component: ComponentHash::new([7; 32]),
+            component,
             total: 300,
             offset: 5,
             bytes: Bytes::from_static(b"wasm"),
         }),
-        Command::FinishUpload {
-            name: Name::new("n").unwrap(),
-            component: ComponentHash::new([7; 32]),
-        },
+        Command::FinishUpload { name: name(), component },
     ]
 }
 

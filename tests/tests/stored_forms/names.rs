@@ -5,7 +5,7 @@
 
 use aspen_core::access::{
     AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Policy, PreviousKey, Principal,
-    Signature, Tenant,
+    PrincipalPolicy, Signature, Tenant,
 };
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::function::{
@@ -60,7 +60,7 @@ fn lines() -> String {
         RestoredPart LeasePage ComponentPart Rehearsal AccessList Principal AccessEvent
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
         AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
-        CatalogChange CatalogItem Policy Tenant PreviousKey Resource ScheduledRun
+        CatalogChange CatalogItem Policy Tenant PreviousKey Resource ScheduledRun PrincipalPolicy
     }
 }
 

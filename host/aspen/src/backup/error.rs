@@ -40,7 +40,9 @@ pub enum BackupError {
     #[snafu(display("{source}; `aspen restore --to` can still restore {}", moments(ranges)))]
     Partly { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
     /// The snapshot read of a cluster without a change log has ended early.
-    #[snafu(display("{source}; keep a change log (`aspen retention`) for backups of this size"))]
+    #[snafu(display(
+        "{source}; a backup of this size needs the change log: see `aspen retention`"
+    ))]
     NoHistory { source: RequestError },
     /// A file was given, such as the stream of a backup.
     #[snafu(display("{} is no folder: unpack the archive first, `tar xf ARCHIVE -C FOLDER`", path.display()))]
@@ -83,11 +85,13 @@ pub enum BackupError {
     /// The cluster refuses a component or a name.
     #[snafu(display("restoring {what}: {source}"))]
     Write { what: String, source: WriteError },
-    /// Two schedules of one name would be on one shard of the new cluster.
+    /// The schedules do not fit the shards of the new cluster.
     #[snafu(display(
-        "two schedules are called {name}, and a shard keeps only one of them: restore with {shards} shards, as before"
+        "a shard would have {count} schedules; the limit is {}: restore with {shards} shards, as \
+         before",
+        aspen_core::limits::SCHEDULES_MAX
     ))]
-    SameName { name: String, shards: u16 },
+    TooManySchedules { count: usize, shards: u16 },
     /// The new node has no client.
     #[snafu(display("{source}"), context(false))]
     Connect { source: ConnectError },

@@ -29,7 +29,7 @@ use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
 use super::error::*;
 use super::files::Files;
 use super::functions;
-use super::make::{in_background, make};
+use super::make::{Fallback, in_background, make_with};
 use super::manifest::{Manifest, Part, Totals, is_of_disk};
 use super::moment::{BASE, bases, find};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
@@ -55,7 +55,7 @@ pub struct FollowOptions {
     pub base_every: Duration,
     /// The time for which every moment stays restorable; `None`: for ever.
     pub keep: Option<Duration>,
-    /// The rate of a whole backup, as for [`make`].
+    /// The rate of a whole backup, as for [`super::make()`].
     pub rate: Option<u64>,
 }
 
@@ -352,7 +352,8 @@ async fn base(
     let last = numbered(files, BASE, "")?.last().copied().unwrap_or(0);
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
     let make = |files: Files| async move {
-        make(client, &files, options.rate, |size| tell(FollowEvent::Copied(size))).await
+        let progress = |size| tell(FollowEvent::Copied(size));
+        make_with(client, &files, options.rate, Fallback::None, progress).await
     };
     let unfinished = named(last);
     let is_unfinished =

@@ -7,15 +7,18 @@
 //! Promises the records of one moment on all shards: whole transactions, each with all that it depends on, and every
 //! commit that was acknowledged before the backup began. Nothing waits for a backup. One that was interrupted goes on
 //! with the shards that it lacks, as of the same moment, and starts again if the cluster has dropped the changes since
-//! then. A cluster without a change log is copied from a snapshot read.
+//! then. A cluster without a change log is copied from a snapshot read, and so is one whose change
+//! log lacks an old value that the backup needs.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use aspen_client::{At, Client, Item, KeyRange, RequestError, ScanOptions, ShardId, Timestamp};
 use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{LeaseId, Revision};
+use aspen_core::protocol::ErrorReply;
 use aspen_core::state::LeaseImage;
-use futures::stream::{StreamExt, TryStreamExt, iter};
+use futures::stream::{StreamExt, iter};
 use snafu::{ResultExt, ensure};
 
 use super::catalog::Functions;
@@ -38,6 +41,25 @@ pub async fn make(
     rate: Option<u64>,
     progress: impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
+    make_with(client, files, rate, Fallback::SnapshotRead, progress).await
+}
+
+/// The way to continue if the change log no longer has the state at the time of a backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fallback {
+    /// Copy a snapshot read, which is slightly later than the time in the manifest.
+    SnapshotRead,
+    /// Fail. The base of a continuous backup needs an exact time.
+    None,
+}
+
+pub(super) async fn make_with(
+    client: &Client,
+    files: &Files,
+    rate: Option<u64>,
+    fallback: Fallback,
+    progress: impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
     let cluster = client.cluster().await?.cluster;
     let has_history = client.change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
     let (_lock, mut files) = (files.lock()?, files.clone());
@@ -48,17 +70,27 @@ pub async fn make(
         let is_lost = |part: &Part| part.must_exist(&files).is_err();
         if has_history && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
             match finish(client, &files, begun, rate, &progress).await {
-                Err(BackupError::Request { source: RequestError::Compacted { .. } }) => {}
+                Err(error) if lacks_history(&error) => {}
                 made => return made,
             }
         }
     }
-    Manifest::claim(&files)?;
-    let manifest = begin(client, &files, cluster).await?;
-    match has_history {
-        true => finish(client, &files, manifest, rate, &progress).await,
-        false => finish_from_view(client, &files, manifest, rate, &progress).await,
+    if has_history {
+        let manifest = begin(client, &files, cluster).await?;
+        match finish(client, &files, manifest, rate, &progress).await {
+            Err(error) if fallback == Fallback::SnapshotRead && lacks_history(&error) => {}
+            made => return made,
+        }
     }
+    let manifest = begin(client, &files, cluster).await?;
+    finish_from_view(client, &files, manifest, rate, &progress).await
+}
+
+/// Returns true if a historical read has failed for good. Any writer can cause that.
+fn lacks_history(error: &BackupError) -> bool {
+    use RequestError::{Compacted, Refused};
+    let BackupError::Request { source } = error else { return false };
+    matches!(source, Compacted { .. } | Refused { refused: ErrorReply::ValueNotKept { .. } })
 }
 
 /// Saves the catalog as of the time of the manifest.
@@ -134,18 +166,33 @@ async fn finish(
     let left = manifest.missing_shards();
     // A shard that waits for its turn has no view yet, and its past grows dearer with every write.
     let pace = Pace::new(client, rate.or((left.len() > SHARDS_AT_ONCE).then_some(u64::MAX)));
-    let copies = left.into_iter().map(|shard| copy(client, files, shard, time, &pace, progress));
+    let (mut failure, stop) = (None, AtomicBool::new(false));
+    let left = left.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));
+    let copies = left.map(|shard| copy(client, files, shard, time, &pace, &stop, progress));
     let mut copies = iter(copies).buffer_unordered(SHARDS_AT_ONCE);
-    while let Some((shard, copied)) = copies.try_next().await? {
-        manifest.add(shard, copied);
-        manifest.save_begun(files)?;
+    while let Some(copied) = copies.next().await {
+        match copied {
+            Ok(Some((shard, copied))) => {
+                manifest.add(shard, copied);
+                manifest.save_begun(files)?;
+            }
+            Ok(None) => {}
+            // The next attempt reuses the file names, so no write may still be in flight.
+            Err(error) if lacks_history(&error) => {
+                stop.store(true, Ordering::Relaxed);
+                failure = Some(error);
+            }
+            Err(error) => return Err(error),
+        }
     }
+    failure.map_or(Ok(()), Err)?;
     manifest.complete(files)?;
     Ok(manifest)
 }
 
-/// Chooses the moment, and saves the leases.
+/// Empties the directory, chooses the time, and saves the leases.
 async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
+    Manifest::claim(files)?;
     let router = client.router();
     // Twice: a lease may end between the two, or begin.
     let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
@@ -170,19 +217,24 @@ async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest
     Ok(manifest)
 }
 
-/// Copies the records of a shard as of `time`.
+/// Copies the records of a shard as of `time`. Returns `None` once `stop` is set.
 async fn copy(
     client: &Client,
     files: &Files,
     shard: u16,
     time: Timestamp,
     pace: &Pace<'_>,
+    stop: &AtomicBool,
     progress: &impl Fn(Totals),
-) -> Result<(u16, ShardContent), BackupError> {
+) -> Result<Option<(u16, ShardContent)>, BackupError> {
     let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
     let mut scan = client.scan_shard(ShardId::new(shard), options).await?;
     let mut copy = ShardCopy::new(files, shard);
     while let Some(items) = scan.next_page().await? {
+        if stop.load(Ordering::Relaxed) {
+            scan.close().await;
+            return Ok(None);
+        }
         let keys = items.len() as u64;
         let add = move || {
             let bytes = items.iter().map(|item| copy.add(item)).sum::<Result<u64, _>>()?;
@@ -196,7 +248,7 @@ async fn copy(
     // A transaction across shards may finish after a later commit, and so above the revision of the view.
     let revision = copy.revision.max(scan.revision().unwrap_or_default());
     scan.close().await;
-    Ok((shard, ShardContent::of(copy.records, copy.hash, revision.get())?))
+    Ok(Some((shard, ShardContent::of(copy.records, copy.hash, revision.get())?)))
 }
 
 /// The records of one shard that are copied so far.

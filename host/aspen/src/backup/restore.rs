@@ -9,12 +9,13 @@
 //! leases. With another number they get new ones. Out of scope: creating the node, which must serve
 //! nobody yet (`join.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::access::Policy;
 use aspen_core::ids::Name;
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::key::Key;
+use aspen_core::key::{Key, unescape};
+use aspen_core::limits::{NAME_BYTES_MAX, SCHEDULES_MAX};
 use aspen_core::placement::ShardRouter;
 use aspen_core::protocol::RestoredPart;
 use aspen_core::view::Record;
@@ -42,6 +43,9 @@ const PARTS_AT_ONCE: usize = 8;
 
 /// Parts that are read ahead. The one thread of the simulation reads all parts first.
 const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { PARTS_AT_ONCE };
+
+/// The length of a suffix such as `-256000`: 256 shards have no more schedules than that.
+const SUFFIX_BYTES_MAX: usize = 7;
 
 /// A moment of a backup whose files are found.
 pub struct Restorable {
@@ -89,7 +93,7 @@ impl Restorable {
 
     /// Returns the number of components that the restore compiles.
     pub fn components(&self) -> usize {
-        self.functions.mentioned().collect::<std::collections::BTreeSet<_>>().len()
+        self.functions.mentioned().collect::<BTreeSet<_>>().len()
     }
 
     /// Returns the access policy that will be restored.
@@ -97,15 +101,34 @@ impl Restorable {
         &self.functions.policy
     }
 
-    /// Fails if schedules of one name come from two shards to one: the second would replace the first.
-    fn must_keep_schedules(&self, new: ShardRouter) -> Result<(), BackupError> {
-        let (old, shards, mut origins) = (router_of(&self.moment)?, self.shards(), BTreeMap::new());
-        let schedules = self.functions.schedules.iter().filter_map(ScheduleContent::schedule);
-        for (name, schedule) in schedules {
-            let key = schedule.call.key.as_bytes();
-            let origin = *origins.entry((name.clone(), new.shard(key))).or_insert(old.shard(key));
-            ensure!(origin == old.shard(key), SameNameSnafu { name: name.to_string(), shards });
+    /// Distributes the schedules over the shards of the new cluster. Names are unique only within a
+    /// shard, so a schedule whose name is taken there gets a numeric suffix, and a line in
+    /// [`Self::differences`].
+    ///
+    /// # Errors
+    /// If a shard would have more than [`SCHEDULES_MAX`] schedules.
+    pub fn place_schedules(&mut self, router: ShardRouter) -> Result<(), BackupError> {
+        let shards = self.shards();
+        let Functions { schedules, differences, .. } = &mut self.functions;
+        let mut taken: BTreeSet<String> = schedules.iter().map(|it| it.name.clone()).collect();
+        let mut placed: BTreeMap<ShardId, BTreeSet<String>> = BTreeMap::new();
+        for ScheduleContent { name, key, .. } in schedules {
+            // `find` has checked the key and the name, which is ASCII.
+            let shard = router.shard(&unescape(key).unwrap_or_default());
+            let names = placed.entry(shard).or_default();
+            if names.contains(name) {
+                let stem = &name[..name.len().min(NAME_BYTES_MAX - SUFFIX_BYTES_MAX)];
+                let mut candidates = (2..).map(|number| format!("{stem}-{number}"));
+                let free = candidates.find(|it| taken.insert(it.clone())).unwrap_or_default();
+                differences.push(format!(
+                    "schedule {name} at {key} is restored as {free}: its name is taken on {shard}"
+                ));
+                *name = free;
+            }
+            names.insert(name.clone());
         }
+        let count = placed.values().map(BTreeSet::len).max().unwrap_or(0);
+        ensure!(count <= SCHEDULES_MAX, TooManySchedulesSnafu { count, shards });
         Ok(())
     }
 
@@ -122,12 +145,12 @@ impl Restorable {
     /// Fills the one node of a new cluster, and returns the hash of its records. With `is_paused` no schedule runs. Calls
     /// `progress` with the size of each part.
     pub async fn restore(
-        self,
+        mut self,
         node: &ShardedRaftNode,
         is_paused: bool,
         progress: impl Fn(Totals),
     ) -> Result<RecordsHash, BackupError> {
-        self.must_keep_schedules(node.router())?;
+        self.place_schedules(node.router())?;
         let Restorable { moment, functions } = self;
         let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
         let (files, _) = moment.functions.clone();
@@ -194,7 +217,9 @@ async fn finish(
     }
     for shard in node.router().all() {
         let schedules = functions.schedules.iter().filter_map(ScheduleContent::schedule);
-        let schedules = schedules.map(|(name, schedule)| (name, schedule.with_pause(is_paused)));
+        // A schedule that was paused stays paused: its author may have been revoked.
+        let schedules =
+            schedules.map(|(name, it)| (name, if is_paused { it.with_pause(true) } else { it }));
         let is_here = |key: &Key| node.router().shard(key.as_bytes()) == shard;
         let schedules = schedules.filter(|(_, schedule)| is_here(&schedule.call.key)).collect();
         let Floors { revision, lease: last_lease } = floors;

@@ -169,7 +169,8 @@ pub enum AccessCommand {
         #[arg(value_parser = |text: &str| limit(text, "any", units))]
         units: Limit<u32>,
     },
-    /// Print the principals that have a permission.
+    /// Print the principals that have a permission. The tickets of nodes are not listed: they
+    /// have `admin`.
     Who {
         /// The permission, such as `write:catalog/7` or `call:shop:sell`.
         permission: Permission,

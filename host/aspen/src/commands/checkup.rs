@@ -71,7 +71,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     }
 }
 
-/// Returns lines about schedules and consumers that wait since a restore.
+/// Returns lines about paused schedules and consumers.
 async fn paused(client: &Client) -> Vec<String> {
     let schedules = client.schedules().await.map(|all| {
         let paused = all.iter().filter(|(_, schedule)| schedule.is_paused());
@@ -97,10 +97,7 @@ fn paused_line(kind: &str, found: Result<Vec<String>, RequestError>) -> Option<S
         let more = paused.split_off(NAMES_MAX).len();
         paused.push(format!("{more} more"));
     }
-    Some(format!(
-        "{kind} paused since a restore: {}: `aspen unpause` lets them go on",
-        paused.join(", ")
-    ))
+    Some(format!("paused {kind}: {}: `aspen unpause` resumes them", paused.join(", ")))
 }
 
 /// Returns a line unless the backup is of this cluster, restores, and is recent. Of an encrypted

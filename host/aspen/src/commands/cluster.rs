@@ -22,6 +22,9 @@ use crate::print::{say, size, tell};
 const FOUNDER_TICKET: &str = "the directory of the bootstrap node has the cluster's first ticket, \
     which stays valid; if that disk is not safe, revoke the ticket: see \"Keys\" in docs/security.md";
 
+const NODE_SCHEDULES: &str = "schedules that were created with this node's ticket will pause: \
+    check `aspen schedules`, and create them again";
+
 /// `aspen cluster`
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
@@ -128,6 +131,8 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             }
             if node == NodeId::new(1) {
                 eprintln!("aspen: warning: {FOUNDER_TICKET}");
+            } else {
+                eprintln!("{NODE_SCHEDULES}");
             }
             let text = match no_wait {
                 true => format!("node {node} is on its way out"),

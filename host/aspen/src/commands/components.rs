@@ -206,7 +206,10 @@ pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let manifest = client.describe(&sha256(hash)).await?;
     compatibility.check(client, name, &manifest).await?;
     signature.send(client, name, manifest.component).await?;
-    client.point(name, hash).await?;
+    match names::component(client, component).await?.name() {
+        Some(source) => client.promote(name, source.as_str(), hash, None).await?,
+        None => client.point(name, hash).await?,
+    }
     let text = format!("{name} is now {}", sha256(hash));
     tell(*json, &text, &json!({ "name": name, "component": hash.to_string() }))
 }
@@ -239,6 +242,7 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
 pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
     let Canary { name, to, percent, off, compatibility, signature, json } = options;
     if let Some((to, percent)) = to.as_ref().zip(*percent) {
+        let source = names::component(client, to).await?;
         let to = names::hash_of(client, to).await?;
         if names::history(client, name).await?.now().component == to {
             let message = format!("{name} points to {} already", sha256(to));
@@ -247,7 +251,10 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         let manifest = client.describe(&sha256(to)).await?;
         compatibility.check(client, name, &manifest).await?;
         signature.send(client, name, manifest.component).await?;
-        client.canary(name, Some((to, percent))).await?;
+        match source.name() {
+            Some(source) => client.promote(name, source.as_str(), to, Some(percent)).await?,
+            None => client.canary(name, Some((to, percent))).await?,
+        }
     } else if *off {
         client.canary(name, None).await?;
     }

@@ -1,9 +1,12 @@
 //! `aspen restore` and `aspen unpause`: a new cluster of a backup, and the start of its schedules and consumers.
 
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 
 use aspen_client::{Client, PausedConsumer, Timestamp};
+use aspen_core::access::{Policy, PrincipalPolicy};
 use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
+use aspen_core::placement::ShardRouter;
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
@@ -48,7 +51,7 @@ pub struct Restore {
     /// Replicas of each shard (1, 3 or 5), as far as there are nodes.
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
-    /// Pause the schedules until `aspen unpause`, as a test of a backup should. Consumers are paused in any case.
+    /// Pause the schedules until `aspen unpause`, as a test of a backup should. Consumers are always paused, and so are the schedules of a cluster with an access list.
     #[arg(long)]
     pub paused: bool,
     /// Print time, keys and bytes as JSON.
@@ -74,17 +77,23 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     compile_apart();
     let Restore { folder, data, to, key_file, shards, replicas, paused, json } = options;
     let files = Files::new(folder, secret_keys(key_file.as_deref())?);
-    let moment = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
+    let mut moment = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
+    // Creating the cluster reports an invalid number of shards.
+    if let Some(Ok(router)) = shards.map(ShardRouter::new) {
+        moment.place_schedules(router).map_err(refused)?;
+    }
     let (bar, time, before) = (Bar::new("restored"), moment.time(), moment.shards());
     let (differences, policy) = (moment.differences().to_vec(), moment.policy().clone());
     if moment.components() > 0 && !json {
         eprintln!("components to compile: {}; a large one takes a minute", moment.components());
     }
+    // The new cluster cannot know which authors of schedules the old one had revoked.
+    let paused = *paused || !policy.roles.is_empty();
     let fill = async |node: &ShardedRaftNode| {
         tokio_real::select! {
             biased;
             failure = disk_fails(node) => Err(failure),
-            hash = moment.restore(node, *paused, |size| bar.add(size)) => hash.map_err(refused),
+            hash = moment.restore(node, paused, |size| bar.add(size)) => hash.map_err(refused),
         }
     };
     let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill)
@@ -98,24 +107,36 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     }
     if !json {
         eprintln!("start the cluster: aspen node --data {}", data.display());
-        let principals = policy.principals.iter().map(|(name, roles)| {
-            let roles: Vec<&str> = roles.iter().map(|role| role.as_str()).collect();
-            format!("{name} ({})", roles.join(", "))
-        });
-        match principals.collect::<Vec<_>>().join(", ") {
-            none if none.is_empty() => eprintln!("its ticket may do everything"),
-            all => eprintln!(
-                "the access policy is restored, and the new ticket is its administrator; issue new \
-                 credentials (`aspen access add`) for: {all}; their schedules pause until you have \
-                 done so and run `aspen unpause`"
-            ),
-        }
+        print_credentials(&policy);
         eprintln!(
             "{}consumers wait for `aspen unpause`",
-            if *paused { "schedules and " } else { "" }
+            if paused { "schedules and " } else { "" }
         );
     }
     Ok(())
+}
+
+/// Prints the commands that issue new credentials, with the limits that the principals had.
+fn print_credentials(policy: &Policy) {
+    if policy.principals.is_empty() {
+        return eprintln!("its ticket may do everything");
+    }
+    eprintln!(
+        "the access policy is restored, and the new ticket is its administrator, founder; other \
+         principals need new credentials; review `aspen schedules` before you resume them"
+    );
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    for (name, PrincipalPolicy { roles, until, budget }) in &policy.principals {
+        let left = until.map(|until| (until.get() / 1_000).saturating_sub(now));
+        if left == Some(0) {
+            eprintln!("  # {name} has expired");
+        } else if name.as_str() != "founder" {
+            let mut options: Vec<_> = roles.iter().map(|role| format!("--role {role}")).collect();
+            options.extend(budget.map(|units| format!("--budget {units}")));
+            options.extend(left.map(|seconds| format!("--expires {seconds}s")));
+            eprintln!("  aspen access add {name} {}", options.join(" "));
+        }
+    }
 }
 
 /// Lets schedules and consumers go on.

@@ -109,12 +109,17 @@ fn row(name: &Name, schedule: &aspen_client::Schedule) -> String {
         let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
         format!(", last {ended}{why} {}", print_time(last.time))
     });
-    let args = vals(&call.args);
+    let args = arguments(&call.args);
     let due = if schedule.is_paused() { "after `aspen unpause`".into() } else { print_time(*due) };
     let last = last.unwrap_or_default();
     format!(
         "{name}: {component} {function}({args}) at {key}, {every}, next {due}, {runs} runs{last}"
     )
+}
+
+/// Formats the arguments of a call. A node removes those that the client may not see.
+fn arguments(encoded: &bytes::Bytes) -> String {
+    if encoded.is_empty() { "<hidden>".into() } else { vals(encoded) }
 }
 
 /// Returns the end of a run in a word, and the reason if it failed.
@@ -136,7 +141,7 @@ fn schedule_json(name: &Name, schedule: &aspen_client::Schedule) -> Json {
     });
     json!({
         "name": name.as_str(), "component": call.component.to_string(),
-        "function": call.function, "args": vals(&call.args),
+        "function": call.function, "args": arguments(&call.args),
         "key": bytes_json(call.key.as_bytes()), "caller": caller.to_string(),
         "due_ms": due.get(), "every_ms": every_ms, "runs": runs, "last": last,
         "paused": schedule.is_paused(),

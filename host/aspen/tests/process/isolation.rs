@@ -115,3 +115,100 @@ fn process_restore_keeps_the_owners_of_leases_and_the_scope_of_deployers() {
     assert!(with(&eve, &revoke).2.contains("another principal"));
     assert_eq!(with(&ada, &revoke).0, 0);
 }
+
+/// Waits until the schedule of this name is paused, and returns its number of runs.
+fn wait_until_paused(ticket: &str, name: &str) -> Json {
+    let begun = Instant::now();
+    loop {
+        let found = schedule(ticket, name);
+        if found["paused"] == true {
+            return found["runs"].clone();
+        }
+        assert!(begun.elapsed() < Duration::from_secs(60), "it still runs: {found}");
+    }
+}
+
+fn schedule(ticket: &str, name: &str) -> Json {
+    let listed = with(ticket, "schedules --json").1;
+    listed.lines().map(|line| line.parse::<Json>().unwrap()).find(|it| it["name"] == name).unwrap()
+}
+
+#[test]
+fn process_schedule_of_a_removed_node_pauses_and_stays_paused_in_a_restore() {
+    let node = Node::start(1);
+    let (first, second) = (node.dir.to_str().unwrap(), node.file("n2"));
+    node.does(&format!("upload {} --name bank", bank(&node)));
+    let _joined = Server::start(&["node", "--data", &second, "--join", first]);
+    assert_eq!(with(&second, "schedule orphan --every 1s bank touch --key k").0, 0);
+    node.does("schedule kept --every 1s bank touch --key k");
+    node.fails("cluster remove-node 2 --force", 0, "ticket will pause");
+    wait_until_paused(first, "orphan");
+    node.does(&format!("backup {}", node.file("backup")));
+    let restored = Node::restore(&node.file("backup"));
+    let is_paused = |name| schedule(restored.dir.to_str().unwrap(), name)["paused"] == true;
+    assert_eq!(["orphan", "kept"].map(is_paused), [true, false]);
+}
+
+#[test]
+fn process_schedule_from_before_the_access_list_pauses_with_its_author() {
+    let node = Node::start(1);
+    node.does(&format!("upload {} --name bank", bank(&node)));
+    node.does("schedule early --every 1s bank touch --key k");
+    node.does("schedule late --in 5h bank touch --key k");
+    let ada = node.does("access add ada --role admin");
+    assert_eq!(with(&ada, "access remove founder").0, 0);
+    let runs = wait_until_paused(&ada, "early");
+    assert_eq!(with(&ada, "unpause").0, 0);
+    assert_eq!(wait_until_paused(&ada, "early"), runs);
+    // A restore creates a principal named founder again.
+    assert_eq!(with(&ada, &format!("backup {}", node.file("backup"))).0, 0);
+    let restored = Node::restore(&node.file("backup"));
+    assert_eq!(schedule(restored.dir.to_str().unwrap(), "late")["paused"], true);
+}
+
+#[test]
+fn process_invitation_cannot_be_rotated() {
+    let node = Node::start(1);
+    node.does("access invite n2");
+    node.fails("access rotate n2", 1, "n2 is an invitation");
+}
+
+#[test]
+fn process_restore_keeps_a_tenants_schedules_of_one_name_and_reports_its_limits() {
+    let node = Node::start(2);
+    node.does(&format!("upload {} --name bank", bank(&node)));
+    node.does("access role app deploy:job* call:bank");
+    let eve = node.does("access add eve --role app --budget 700 --expires 30d");
+    // Both shards have some of these keys.
+    for key in 'a'..='l' {
+        assert_eq!(with(&eve, &format!("schedule job --in 5h bank touch --key {key}")).0, 0);
+    }
+    let (backup, data) = (node.file("backup"), node.file("restored"));
+    node.does(&format!("backup {backup}"));
+    let (code, _, report) = node.run(&["restore", &backup, "--shards", "1", "--data", &data]);
+    assert!(code == 0 && report.contains("is restored as job-2"), "{report}");
+    assert!(report.contains("access add eve --role app --budget 700 --expires 259"), "{report}");
+    let _server = Server::start(&["node", "--data", &data]);
+    assert_ne!(schedule(&data, "job")["key"], schedule(&data, "job-2")["key"]);
+}
+
+#[test]
+fn process_administrators_alias_and_canary_keep_the_key_scope_of_their_source() {
+    let node = Node::start(1);
+    node.does(&format!("upload {} --name core", bank(&node)));
+    for it in ["a", "b"] {
+        node.does(&format!("access role {it} deploy:{it} read:account/{it}* write:account/{it}*"));
+        let tenant = node.does(&format!("access add {it} --role {it}"));
+        assert_eq!(with(&tenant, &format!("upload {} --name {it}", bank(&node))).0, 0);
+    }
+    std::fs::write(node.file("old.wasm"), guests::padded(&guests::component("bank"), 10)).unwrap();
+    node.does(&format!("upload {} --name trial", node.file("old.wasm")));
+    node.does("canary trial --to b --percent 100");
+    node.does("alias copy b");
+    for name in ["trial", "copy"] {
+        node.does(&format!("call {name} open --key account/b{name} b{name} 1"));
+        node.fails(&format!("call {name} open --key account/a a 1"), 7, "outside its key scope");
+    }
+    node.does("alias tool core");
+    node.does("call tool open --key account/c c 1");
+}

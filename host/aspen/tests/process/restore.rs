@@ -93,7 +93,7 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     new.fails("get account/ada", 4, "not found");
     assert!(new.does("schedules --json").contains(r#""paused":true"#));
     let told = new.run(&["doctor"]).1;
-    assert!(told.contains("schedules paused since a restore: opening: `aspen unpause`"), "{told}");
+    assert!(told.contains("paused schedules: opening: `aspen unpause`"), "{told}");
     assert_eq!(new.does("unpause"), "schedule opening goes on");
     has_run("opening");
     assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
@@ -119,9 +119,9 @@ fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
         edited["schedules"] = Json::Array(changed.collect());
         std::fs::write(node.file("backup/manifest.json"), with_checksum(edited)).unwrap();
     };
-    // Both shards have some of these keys.
-    save_with_schedules("key", &["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"]);
-    node.fails(&restore, 1, "two schedules are called opening");
+    let names: Vec<String> = (0..1_001).map(|number| format!("job{number}")).collect();
+    save_with_schedules("name", &names.iter().map(String::as_str).collect::<Vec<_>>());
+    node.fails(&restore, 1, "1001 schedules; the limit is 1000");
     save_with_schedules("args", &["no hex"]);
     both_fail("the schedule opening cannot be read");
     save_with_schedules("name", &[]);
@@ -159,10 +159,7 @@ fn process_consumer_goes_on_after_a_restore_and_skips_nothing_unasked() {
     new.does("put order/3 x");
     assert!(matches!(consume(&new, "fast"), Err(ConsumerError::Paused)));
     let told = new.run(&["doctor"]).1;
-    assert!(
-        told.contains("consumers paused since a restore: fast, slow: `aspen unpause`"),
-        "{told}"
-    );
+    assert!(told.contains("paused consumers: fast, slow: `aspen unpause`"), "{told}");
     let (code, output, errors) = new.run(&["unpause"]);
     assert_eq!(output, "consumer fast goes on\nconsumer slow may not know order/2");
     assert!(code == 1 && errors.contains("still paused: slow;"), "{errors}");

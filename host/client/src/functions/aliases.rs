@@ -17,7 +17,7 @@ use crate::functions::calls::to_component;
 impl Client {
     /// Points a name to a component that was uploaded before, on every shard.
     pub async fn point(&self, name: &str, component: ComponentHash) -> Result<(), WriteError> {
-        self.point_by(&Command::Point { name: to_name(name)?, component }).await
+        self.point_by(&Command::Point { name: to_name(name)?, component, source: None }).await
     }
 
     /// Removes a name from every shard, and the components that no other name has or had. Returns false
@@ -41,7 +41,28 @@ impl Client {
         name: &str,
         share: Option<(ComponentHash, u8)>,
     ) -> Result<(), WriteError> {
-        self.point_by(&Command::Canary { name: to_name(name)?, canary: share }).await
+        self.point_by(&Command::Canary { name: to_name(name)?, canary: share, source: None }).await
+    }
+
+    /// Gives `name` a component from the history of the name `source`: as [`Self::point`] does, or
+    /// with `percent` as [`Self::canary`] does. Unlike those, it keeps the default key scope that
+    /// the component has under `source` when an administrator calls it.
+    ///
+    /// # Errors
+    /// `ComponentUnknown` if `source` does not have the component.
+    pub async fn promote(
+        &self,
+        name: &str,
+        source: &str,
+        component: ComponentHash,
+        percent: Option<u8>,
+    ) -> Result<(), WriteError> {
+        let (name, source) = (to_name(name)?, Some(to_name(source)?));
+        let command = match percent {
+            Some(percent) => Command::Canary { name, canary: Some((component, percent)), source },
+            None => Command::Point { name, component, source },
+        };
+        self.point_by(&command).await
     }
 
     /// Proposes on every shard a command that changes the component of a name.

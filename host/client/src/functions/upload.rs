@@ -89,7 +89,7 @@ impl Client {
         component: ComponentHash,
         sent: impl Fn(u64),
     ) -> Result<(), WriteError> {
-        let point = Command::Point { name: name.clone(), component };
+        let point = Command::Point { name: name.clone(), component, source: None };
         match self.propose(shard, &point).await? {
             Outcome::Pointed => return Ok(()),
             Outcome::Refused(Refusal::ComponentUnknown) => {}

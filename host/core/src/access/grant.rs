@@ -52,6 +52,11 @@ impl Grant {
         self.permissions.first() == Some(&Permission::Admin)
     }
 
+    /// Returns true if the client may add one node, and is not an administrator.
+    pub fn is_invitation(&self) -> bool {
+        self.permissions.iter().any(|held| matches!(held, Permission::Join(_)))
+    }
+
     /// Returns true if the grant has a permission, by itself or as a part of a wider one.
     pub fn allows(&self, wanted: &Permission) -> bool {
         self.permissions.iter().any(|held| held.includes(wanted))

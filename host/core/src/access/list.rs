@@ -123,6 +123,9 @@ pub enum AccessError {
          `aspen access rotate {principal} --finish`"
     ))]
     Rotating { principal: Name },
+    /// An invitation is used once per key, so a new key would make it usable again.
+    #[snafu(display("{principal} is an invitation: create another with `aspen access invite`"))]
+    Invitation { principal: Name },
     /// Only a rotation changes the key of a name, so nobody gets another's permissions by mistake.
     #[snafu(display(
         "principal {principal} has another key: use `aspen access rotate`, or take another name"
@@ -332,6 +335,9 @@ impl AccessList {
     ) -> Result<(), AccessError> {
         ensure!(key != Caller::LOCAL, BadKeySnafu);
         let holder = self.find(key).cloned();
+        let grant = self.principals.get(principal).map(|held| self.grant(held));
+        let is_invitation = grant.is_some_and(|grant| grant.is_invitation());
+        ensure!(!is_invitation, InvitationSnafu { principal: principal.clone() });
         let held = self.principals.get_mut(principal);
         let held = held.with_context(|| NoPrincipalSnafu { principal: principal.clone() })?;
         let previous = if held.key == key {

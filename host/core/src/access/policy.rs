@@ -7,9 +7,9 @@ use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::list::AccessList;
+use crate::access::list::{AccessList, Principal};
 use crate::access::permission::Permission;
-use crate::ids::Name;
+use crate::ids::{Name, Timestamp};
 use crate::key::Pattern;
 
 /// The access policy of a cluster. A cluster without an access list has no roles.
@@ -21,14 +21,29 @@ pub struct Policy {
     pub key_scopes: BTreeMap<Pattern, Vec<Pattern>>,
     /// The units of work per second and node, by prefix.
     pub budgets: BTreeMap<Pattern, NonZeroU32>,
-    /// The roles of each principal, for the operator who issues new credentials.
-    pub principals: BTreeMap<Name, Vec<Name>>,
+    /// The principals, for the operator who issues new credentials. Invitations are omitted.
+    pub principals: BTreeMap<Name, PrincipalPolicy>,
+}
+
+/// A [`Principal`] without its keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrincipalPolicy {
+    pub roles: Vec<Name>,
+    /// The expiry time, if there is one.
+    pub until: Option<Timestamp>,
+    /// The units of work per second and node, if they are limited.
+    pub budget: Option<u32>,
 }
 
 impl Policy {
     /// Returns the policy of an access list and the budgets of prefixes.
     pub fn new(list: AccessList, budgets: BTreeMap<Pattern, NonZeroU32>) -> Policy {
-        let principals = list.principals.into_iter().map(|(name, it)| (name, it.roles)).collect();
+        let without_keys = |(name, it): (&Name, &Principal)| {
+            let Principal { roles, until, budget, .. } = it.clone();
+            (name.clone(), PrincipalPolicy { roles, until, budget })
+        };
+        let principals = list.principals.iter().filter(|(_, it)| !list.grant(it).is_invitation());
+        let principals = principals.map(without_keys).collect();
         Policy { roles: list.roles, key_scopes: list.reaches, budgets, principals }
     }
 }

@@ -43,6 +43,24 @@ impl Deploy<'_> {
     }
 }
 
+/// Returns the deployer to record when a stored component gets another name: the tenant that asks,
+/// or else the component's deployer under `source`. Several deployers can have the same component,
+/// so the hash alone does not decide.
+fn deployer<S: State>(
+    state: &S,
+    deploy: &Deploy<'_>,
+    component: ComponentHash,
+    source: Option<&Name>,
+) -> Result<Result<Option<Tenant>, Refusal>, HostError> {
+    let (None, Some(source)) = (deploy.tenant, source) else {
+        return Ok(Ok(deploy.tenant.cloned()));
+    };
+    let alias = state.alias(source)?;
+    let history = alias.iter().flat_map(|alias| &alias.history);
+    let target = history.rev().find(|target| target.component == component);
+    Ok(target.map(|it| it.deployer.as_deref().cloned()).ok_or(Refusal::ComponentUnknown))
+}
+
 /// Stores a component and points an alias to it.
 pub fn upload<S: State>(
     state: &mut S,
@@ -93,6 +111,7 @@ pub fn point<S: State>(
     deploy: &Deploy<'_>,
     name: &Name,
     component: ComponentHash,
+    source: Option<&Name>,
 ) -> Result<Outcome, HostError> {
     if !exists(state, &component)? {
         return Ok(Outcome::Refused(Refusal::ComponentUnknown));
@@ -103,7 +122,12 @@ pub fn point<S: State>(
     if let Some(refusal) = check_share(state, deploy, name, component, None)? {
         return Ok(Outcome::Refused(refusal));
     }
-    set(state, deploy, name, component)?;
+    let tenant = match deployer(state, deploy, component, source)? {
+        Ok(tenant) => tenant,
+        Err(refusal) => return Ok(Outcome::Refused(refusal)),
+    };
+    let deploy = Deploy { tenant: tenant.as_ref(), ..*deploy };
+    set(state, &deploy, name, component)?;
     Ok(Outcome::Pointed)
 }
 
@@ -113,6 +137,7 @@ pub fn canary<S: State>(
     deploy: &Deploy<'_>,
     name: &Name,
     share: Option<&(ComponentHash, u8)>,
+    source: Option<&Name>,
 ) -> Result<Outcome, HostError> {
     let unknown = Ok(Outcome::Refused(Refusal::ComponentUnknown));
     let Some(before) = state.alias(name)? else { return unknown };
@@ -123,6 +148,11 @@ pub fn canary<S: State>(
             if let Some(refusal) = check_share(state, deploy, name, *component, None)? {
                 return Ok(Outcome::Refused(refusal));
             }
+            let tenant = match deployer(state, deploy, *component, source)? {
+                Ok(tenant) => tenant,
+                Err(refusal) => return Ok(Outcome::Refused(refusal)),
+            };
+            let deploy = Deploy { tenant: tenant.as_ref(), ..*deploy };
             Some(Canary { pointed: deploy.target(Some(&before), *component), percent: *percent })
         }
     };

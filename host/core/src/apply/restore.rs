@@ -10,6 +10,7 @@ use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::digest::DigestBuilder;
 use crate::ids::LeaseId;
+use crate::limits::SCHEDULES_MAX;
 use crate::protocol::{Outcome, RestoredPart};
 use crate::refusal::Refusal;
 use crate::state::{Resident, State};
@@ -71,7 +72,8 @@ fn check(resident: &Resident, context: &Context, part: &RestoredPart) -> Result<
     if !resident.leases.has_room_for(part.leases.len()) {
         return Err(Refusal::TooManyLeases);
     }
-    if !part.schedules.iter().all(|(name, _)| resident.schedules.has_room_for(name)) {
+    let new = part.schedules.iter().filter(|(name, _)| resident.schedules.get(name).is_none());
+    if resident.schedules.iter().count() + new.count() > SCHEDULES_MAX {
         return Err(Refusal::TooManySchedules);
     }
     let come: BTreeSet<LeaseId> = part.leases.iter().map(|image| image.lease).collect();

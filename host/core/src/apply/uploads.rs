@@ -66,7 +66,7 @@ pub fn finish<S: State>(
     let incomplete = Ok(Outcome::Refused(Refusal::UploadIncomplete));
     if components::exists(state, &component)? {
         remove(state, &upload)?;
-        return components::point(state, deploy, name, component);
+        return components::point(state, deploy, name, component, None);
     }
     let staged = state.resident().uploads.get(&upload);
     let Some(staged) = staged.filter(|staged| staged.is_whole()).cloned() else {

@@ -65,6 +65,9 @@ pub enum Command {
         /// The alias, old or new.
         name: Name,
         component: ComponentHash,
+        /// The alias from which an administrator copies the component's default key scope. A
+        /// tenant's own permissions apply instead.
+        source: Option<Name>,
     },
     /// Sends a share of an alias's calls to another stored component.
     Canary {
@@ -72,6 +75,8 @@ pub enum Command {
         name: Name,
         /// The component, and the share of a hundred tags of keys; `None` ends the canary.
         canary: Option<(ComponentHash, u8)>,
+        /// As in [`Command::Point`].
+        source: Option<Name>,
     },
     /// Removes an alias, and the components that no other alias mentions.
     RemoveName { name: Name },

@@ -103,7 +103,7 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
         every_ms: None,
     };
     let part = UploadPart { component: hash(), total: 3, offset: 0, bytes: "abc".into() };
-    let canary = Command::Canary { name: name("shop"), canary: None };
+    let canary = Command::Canary { name: name("shop"), canary: None, source: None };
     vec![
         (write(Command::OpenSession), vec![]),
         (write(Command::Transact(transact())), OF_TRANSACT.to_vec()),
@@ -117,7 +117,10 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
             write(Command::FinishUpload { name: name("shop"), component: hash() }),
             vec!["deploy:shop"],
         ),
-        (write(Command::Point { name: name("shop"), component: hash() }), vec!["deploy:shop"]),
+        (
+            write(Command::Point { name: name("shop"), component: hash(), source: None }),
+            vec!["deploy:shop"],
+        ),
         (write(canary), vec!["deploy:shop"]),
         (write(Command::RemoveName { name: name("shop") }), vec!["deploy:shop"]),
         (write(Command::Schedule(schedule)), vec!["deploy:nightly", "call:shop:sell"]),

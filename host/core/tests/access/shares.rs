@@ -210,7 +210,11 @@ fn function_touches_only_the_keys_of_its_deployer() {
     assert!(is_refused(shard, call_by_name("mine")), "a write");
     upload(shard, "mine", "newer");
     assert!(shard.model.alias(&name("mine")).unwrap().unwrap().now().deployer.is_none());
-    shard.run(Command::Point { name: name("mine"), component: ComponentHash::of(b"code") });
+    shard.run(Command::Point {
+        name: name("mine"),
+        component: ComponentHash::of(b"code"),
+        source: None,
+    });
     assert!(is_refused(shard, call_by_name("mine")), "an administrator's rollback");
     let mut scoped = call_by_name("mine");
     scoped.scope.keys = Some(patterns(&["log"]));

@@ -108,10 +108,11 @@ fn transaction() -> Transact {
 }
 
 fn commands() -> [Command; 25] {
+    let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = Bytes::from_static(&[1, 0]);
     let call = Call::new(key("c"), component, "f".into(), args);
-    let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"w") };
+    let upload = Upload { name: name(), bytes: Bytes::from_static(b"w") };
     [
         Command::OpenSession,
         Command::Transact(transaction()),
@@ -130,31 +131,25 @@ fn commands() -> [Command; 25] {
         }),
         Command::Noop,
         Command::Forget(vec![txn()]),
-        Command::Point { name: Name::new("n").unwrap(), component: ComponentHash::new([7; 32]) },
-        Command::RemoveName { name: Name::new("n").unwrap() },
-        Command::Canary {
-            name: Name::new("n").unwrap(),
-            canary: Some((ComponentHash::new([7; 32]), 5)),
-        },
+        Command::Point { name: name(), component, source: None },
+        Command::RemoveName { name: name() },
+        Command::Canary { name: name(), canary: Some((component, 5)), source: None },
         Command::Schedule(NewSchedule {
-            name: Name::new("n").unwrap(),
+            name: name(),
             call: call.clone(),
             first: FirstRun::At(Timestamp::new(300)),
             every_ms: Some(300),
         }),
-        Command::Unschedule { name: Name::new("n").unwrap() },
+        Command::Unschedule { name: name() },
         Command::SwitchProfile(ProfileId::new(300)),
         Command::Verify,
         Command::UploadPart(UploadPart {
-            component: ComponentHash::new([7; 32]),
+            component,
             total: 300,
             offset: 5,
             bytes: Bytes::from_static(b"w"),
         }),
-        Command::FinishUpload {
-            name: Name::new("n").unwrap(),
-            component: ComponentHash::new([7; 32]),
-        },
+        Command::FinishUpload { name: name(), component },
         Command::Decide(Decide { txn: txn(), decision: commit(), answer: called() }),
         Command::Conclude(Box::new(Outcome::Refused(Refusal::AttemptOver))),
         Command::Resume { gap_ms: 300 },
@@ -233,9 +228,9 @@ fn entries_are_pinned() {
         "0cac020209010000",
         "15",
         "0f01ac020209",
-        "06016e0707070707070707070707070707070707070707070707070707070707070707",
+        "06016e070707070707070707070707070707070707070707070707070707070707070700",
         "08016e",
-        "07016e01070707070707070707070707070707070707070707070707070707070707070705",
+        "07016e0107070707070707070707070707070707070707070707070707070707070707070500",
         "09016e0163000462616e6b01660201000000000000ac0201ac02",
         "0a016e",
         "11ac02",

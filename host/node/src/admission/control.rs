@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::function::Call;
-use aspen_core::ids::{Caller, Fuel, ShardId};
+use aspen_core::ids::{Caller, Fuel, Owner, ShardId};
 use aspen_core::protocol::ErrorReply;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -81,11 +81,12 @@ impl AdmissionControl {
     pub async fn admit(
         self: &Arc<Self>,
         caller: Caller,
+        owner: Owner,
         executor: Executor,
         call: &Call,
     ) -> Result<Option<Pass>, ErrorReply> {
         let (component, function) = (&call.component, &*call.function);
-        let arrival = Arrival { caller, executor, component, function };
+        let arrival = Arrival { caller, owner, executor, component, function };
         let (guard, admitted) = {
             let mut inner = self.inner();
             match inner.rules.arrive(Instant::now(), &arrival) {

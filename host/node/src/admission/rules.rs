@@ -24,7 +24,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aspen_core::ids::{Caller, ComponentRef, Fuel, ShardId};
+use aspen_core::access::Ledger;
+use aspen_core::ids::{Caller, ComponentRef, Fuel, Owner, ShardId};
 use tokio::time::Instant;
 
 use super::costs::Costs;
@@ -60,6 +61,7 @@ impl Executor {
 #[derive(Clone, Copy)]
 pub struct Arrival<'a> {
     pub caller: Caller,
+    pub owner: Owner,
     pub executor: Executor,
     pub component: &'a ComponentRef,
     pub function: &'a str,
@@ -90,6 +92,8 @@ pub struct Rules {
     waiting: BTreeMap<QueuePlace, WaitingCall>,
     /// For each caller with waiting calls: the round of the last one, and how many wait.
     callers: BTreeMap<Caller, (u64, usize)>,
+    /// The number of waiting calls of each owner.
+    held: Ledger,
     /// The round that was admitted last.
     round: u64,
     /// The number of calls that have waited.
@@ -98,6 +102,7 @@ pub struct Rules {
 
 struct WaitingCall {
     caller: Caller,
+    owner: Owner,
     executor: Executor,
     component: ComponentRef,
     function: String,
@@ -107,8 +112,8 @@ impl Rules {
     /// Rules for a node that runs at most `lanes` heavy calls at a time.
     pub fn new(lanes: usize) -> Self {
         let node = Door::new(lanes);
-        let (doors, waiting, callers) = Default::default();
-        Self { node, doors, costs: Costs::default(), waiting, callers, round: 0, numbers: 0 }
+        let (doors, waiting, callers, held) = Default::default();
+        Self { node, doors, costs: Costs::default(), waiting, callers, held, round: 0, numbers: 0 }
     }
 
     /// Decides about a call that wants to run.
@@ -121,16 +126,17 @@ impl Rules {
             return Admission::Inside;
         }
         let (last, waiting) = self.callers.get(&call.caller).copied().unwrap_or_default();
-        if self.waiting.len() >= WAITING_MAX || waiting >= WAITING_OF_CALLER_MAX {
+        if !self.held.admits(call.owner, 1, WAITING_MAX) || waiting >= WAITING_OF_CALLER_MAX {
             return Admission::Full;
         }
         let round = last.max(self.round) + 1;
         self.callers.insert(call.caller, (round, waiting + 1));
+        self.held.add(call.owner, 1);
         self.numbers += 1;
         let place = (round, self.numbers);
         let (component, function) = (call.component.clone(), call.function.to_string());
-        let Arrival { caller, executor, .. } = *call;
-        self.waiting.insert(place, WaitingCall { caller, executor, component, function });
+        let Arrival { caller, owner, executor, .. } = *call;
+        self.waiting.insert(place, WaitingCall { caller, owner, executor, component, function });
         Admission::Waits(place)
     }
 
@@ -165,7 +171,8 @@ impl Rules {
 
     /// Takes a call out of the queue: its client has gone, or the call was admitted.
     pub fn cancel(&mut self, place: QueuePlace) {
-        let Some(WaitingCall { caller, .. }) = self.waiting.remove(&place) else { return };
+        let Some(WaitingCall { caller, owner, .. }) = self.waiting.remove(&place) else { return };
+        self.held.remove(owner, 1);
         if let Some((_, waiting)) = self.callers.get_mut(&caller) {
             *waiting -= 1;
             if *waiting == 0 {

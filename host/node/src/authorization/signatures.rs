@@ -47,8 +47,8 @@ pub async fn check_signature(node: &NodeContext, command: &Command) -> Result<()
             (name, ComponentHash::of(bytes))
         }
         Command::FinishUpload { name, component }
-        | Command::Point { name, component }
-        | Command::Canary { name, canary: Some((component, _)) } => (name, *component),
+        | Command::Point { name, component, .. }
+        | Command::Canary { name, canary: Some((component, _)), .. } => (name, *component),
         _ => return Ok(()),
     };
     if !demands_signature(node, name) {

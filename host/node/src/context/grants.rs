@@ -66,6 +66,11 @@ impl Grants {
         self.held.borrow().by_key.get(&key).cloned()
     }
 
+    /// Returns the owner whose shares an admitted key uses.
+    pub fn owner(&self, key: PeerId) -> Owner {
+        self.held.borrow().by_key.get(&key).map_or(Owner::ADMIN, |client| client.owner)
+    }
+
     /// Returns the present key of a principal, with its permissions.
     pub fn find_named(&self, name: &Name) -> Option<Arc<KnownClient>> {
         let held = self.held.borrow();

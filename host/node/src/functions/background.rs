@@ -9,6 +9,7 @@ use std::time::Instant;
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, ShardId};
 use aspen_core::protocol::ErrorReply;
+use aspen_net::PeerId;
 use aspen_store::Pool;
 use tokio::sync::oneshot;
 
@@ -27,7 +28,8 @@ pub async fn run_in_background<T: Send + 'static>(
     let failed = |reason: String| ErrorReply::Failed { reason };
     let admission = node.admission();
     let executor = Executor::background(shard);
-    let pass = admission.admit(caller, executor, call).await?;
+    let owner = node.access().grants().owner(PeerId::from_bytes(*caller.as_bytes()));
+    let pass = admission.admit(caller, owner, executor, call).await?;
     let (admission, call) = (admission.clone(), call.clone());
     let (sender, done) = oneshot::channel();
     let job = async move {

@@ -9,10 +9,11 @@
 //! A schedule runs with the permissions that its author has at that time, within the author's
 //! budget. Authors take turns, so the backlog of one does not delay the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::{Arc, Weak};
 
+use aspen_core::access::AccessList;
 use aspen_core::authorize::authorize_schedule;
 use aspen_core::codec::decode;
 use aspen_core::cost;
@@ -21,6 +22,7 @@ use aspen_core::ids::{Caller, Name, Owner};
 use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{Header, Resident, Schedule, ScheduledRun};
 use aspen_core::view::View;
+use aspen_net::PeerId;
 use tokio::time::Instant;
 
 use crate::across::{locked_by, unlocked};
@@ -120,7 +122,9 @@ async fn run_schedule(
         meters.iter().all(|meter| meter.has_units()).then_some(())?;
         // A function that takes long waits here as well.
         let executor = Executor::apply(replica.id);
-        pass = node.admission().admit(schedule.caller, executor, &schedule.call).await.ok()?;
+        let owner = client.map_or(Owner::ADMIN, |client| client.owner);
+        let admitted = node.admission().admit(schedule.caller, owner, executor, &schedule.call);
+        pass = admitted.await.ok()?;
         run.scope = Some(schedule.call.scope);
     }
     let entry = replica.encoded_entry(Caller::LOCAL, None, Command::RunSchedule(run));
@@ -138,19 +142,32 @@ async fn run_schedule(
     (outcome != Outcome::Ticked).then_some(())
 }
 
-/// Returns the author of a schedule if it may still have the schedule. `Some(None)`: a node made
-/// the schedule, or a client before the cluster had an access list.
+/// Returns the author of a schedule if it may still have the schedule. `Some(None)`: the author is
+/// not a principal, but a member's ticket or a client of a cluster without an access list.
 fn author_of(
     node: &NodeContext,
     name: &Name,
     schedule: &Schedule,
 ) -> Option<Option<Arc<KnownClient>>> {
-    let principal = schedule.call.scope.principal.as_ref();
-    let Some(principal) = principal.filter(|_| !is_planted(Defect::OrphanSchedule)) else {
+    if is_planted(Defect::OrphanSchedule) {
         return Some(None);
+    }
+    let principal = schedule.call.scope.principal.as_ref().map(|it| it.name.clone());
+    let Some(principal) = principal.or_else(|| first_name(node, schedule.caller)) else {
+        let of_node = node.access().operated_by(PeerId::from_bytes(*schedule.caller.as_bytes()));
+        return of_node.is_none_or(|(_, is_member)| is_member).then_some(None);
     };
-    let client = node.access().grants().find_named(&principal.name)?;
+    let client = node.access().grants().find_named(&principal)?;
     authorization::lasts(node, &client).ok()?;
     authorize_schedule(&client.grant, name, &schedule.call).ok()?;
     Some(Some(client))
+}
+
+/// Returns the name that the access list gave to a client that is older than the list.
+fn first_name(node: &NodeContext, key: Caller) -> Option<Name> {
+    if node.access().grants().epoch() == 0 {
+        return None;
+    }
+    let keys = node.opener().identity.clients.iter().map(|key| Caller::new(*key.as_bytes()));
+    AccessList::founded(keys.collect::<BTreeSet<_>>()).find(key).cloned()
 }

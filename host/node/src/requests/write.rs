@@ -75,7 +75,9 @@ pub async fn write(
     loop {
         let pass = match &written.command {
             Command::Call(call) => {
-                node.admission().admit(caller, Executor::apply(replica.id), call).await
+                node.admission()
+                    .admit(caller, from.owner(), Executor::apply(replica.id), call)
+                    .await
             }
             _ => Ok(None),
         };

@@ -153,12 +153,13 @@ fn command() -> impl Strategy<Value = Command> {
     let point = (name(), 0..3u8).prop_map(|(name, number)| Command::Point {
         name,
         component: ComponentHash::of(&[number; 50]),
+        source: None,
     });
     let remove = name().prop_map(|name| Command::RemoveName { name });
     let share = proptest::option::of((0..3u8, 0..=100u8));
     let canary = (name(), share).prop_map(|(name, share)| {
         let canary = share.map(|(number, percent)| (ComponentHash::of(&[number; 50]), percent));
-        Command::Canary { name, canary }
+        Command::Canary { name, canary, source: None }
     });
     let pinned = || {
         (key(), 0..3u8).prop_map(|(key, number)| {

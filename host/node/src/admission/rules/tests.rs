@@ -16,11 +16,17 @@ struct Node {
     rules: Rules,
     start: Instant,
     now: Duration,
+    owner: Owner,
 }
 
 impl Node {
     fn new(lanes: usize) -> Node {
-        Node { rules: Rules::new(lanes), start: Instant::now(), now: Duration::ZERO }
+        Node {
+            rules: Rules::new(lanes),
+            start: Instant::now(),
+            now: Duration::ZERO,
+            owner: Owner::ADMIN,
+        }
     }
 
     fn at(&self) -> Instant {
@@ -29,7 +35,7 @@ impl Node {
 
     fn arrive(&mut self, caller: u8, executor: Executor, function: &str) -> Admission {
         let (component, caller) = ("c".parse().unwrap(), Caller::new([caller; 32]));
-        let call = Arrival { caller, executor, component: &component, function };
+        let call = Arrival { caller, owner: self.owner, executor, component: &component, function };
         self.rules.arrive(self.start + self.now, &call)
     }
 
@@ -271,4 +277,16 @@ fn what_waits_and_what_is_known_is_bounded() {
     let known = node.rules.costs.functions.values().map(BTreeMap::len);
     assert_eq!(known.sum::<usize>(), FUNCTIONS_KNOWN_MAX);
     assert_eq!(node.arrive(1, SHARD, "light"), Admission::Light, "it is in use");
+}
+
+#[test]
+fn tenants_leave_a_quarter_of_the_queue_to_administrators() {
+    let mut node = Node::new(1);
+    node.other(SHARD);
+    assert_eq!(node.arrive(0, SHARD, "heavy"), Admission::Inside);
+    let queued = [(1, 1), (1, 2), (2, 3), (3, 4), (4, 5), (0, 6)].map(|(owner, key)| {
+        node.owner = Owner::new(owner);
+        (0..WAITING_MAX).filter(|_| node.arrive(key, SHARD, "heavy") != Admission::Full).count()
+    });
+    assert_eq!(queued, [256, 0, 256, 256, 0, 256]);
 }
