@@ -55,10 +55,9 @@ fn process_placement_is_changed_by_command() {
     assert_eq!(nodes(&status["shards"][0]["replicas"]), after);
 
     // A node goes; asking twice is asking once.
-    assert_eq!(
-        run(first, &["cluster", "remove-node", "4", "--no-wait"]),
-        (0, "node n4 is on its way out".into(), String::new())
-    );
+    let (code, output, notice) = run(first, &["cluster", "remove-node", "4", "--no-wait"]);
+    assert_eq!((code, &output[..]), (0, "node n4 is on its way out"));
+    assert!(notice.contains("ticket will pause") && notice.lines().count() == 1, "{notice}");
     let (code, output, errors) = run(first, &["cluster", "remove-node", "4"]);
     let gone = "node n4 is no longer a member; its process can be stopped";
     // The first may have been quick.

@@ -36,7 +36,10 @@ impl Deploy<'_> {
     /// Returns the new target of an alias. An administrator who returns to one of the alias's own
     /// components keeps its deployer: a rollback must not give a tenant's code every key.
     fn target(&self, before: Option<&Alias>, component: ComponentHash) -> AliasTarget {
-        let earlier = || before?.targets().filter(|it| it.component == component).last();
+        let earlier = || {
+            let canary = before?.canary.iter().map(|canary| &canary.pointed);
+            before?.history.iter().rev().chain(canary).find(|it| it.component == component)
+        };
         let deployer = self.tenant.cloned().map(Box::new).or_else(|| earlier()?.deployer.clone());
         let Context { time, caller, .. } = *self.context;
         AliasTarget { component, time, caller, deployer }

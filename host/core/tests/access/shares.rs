@@ -220,3 +220,14 @@ fn function_touches_only_the_keys_of_its_deployer() {
     scoped.scope.keys = Some(patterns(&["log"]));
     assert!(!is_refused(shard, scoped), "the key scope of the access list comes first");
 }
+
+#[test]
+fn rollback_does_not_take_the_key_scope_of_a_canary() {
+    let (shard, component) = (&mut Shard::new(), ComponentHash::of(b"old"));
+    upload(act(shard, "ada"), "app", "old");
+    upload(shard, "app", "new");
+    let canary = Some((component, 5));
+    act(shard, "eve").run(Command::Canary { name: name("app"), canary, source: None });
+    act(shard, "admin").run(Command::Point { name: name("app"), component, source: None });
+    assert_eq!(shard.model.alias(&name("app")).unwrap().unwrap().now().owner(), owner("ada"));
+}
