@@ -33,7 +33,7 @@ demo: guest-toolchain
 	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) $(DEMO_PROGRAMS))
 	@$(call timed,demo: run,target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))/aspen-demo)
 
-## test: every test; of the simulator's seeds and defects a twelfth, with every commit another (`test-all`: all)
+## test: every test; of the simulator's seeds and bugs a twelfth, with every commit another (`test-all`: all)
 test: test-programs
 	@$(call timed,examples in comments,$(CARGO) test --workspace --doc $(FLAGS))
 	@$(call timed,tests: run (while the simulator is built),$(TESTS))
@@ -47,7 +47,7 @@ test-programs: guest-toolchain
 	$(call timed,tests: build,$(CARGO) build $(FLAGS) $(ALL_PROGRAMS)); built=$$?; \
 	wait $$languages; cat target/languages.log; exit $$built
 
-## test-all: every test with every seed and defect
+## test-all: every test with every seed and bug
 test-all: export ASPEN_SHARE = 1/1
 test-all: test
 
@@ -93,7 +93,7 @@ image:
 book:
 	rm -rf target/book && mkdir -p target/book/pages
 	git ls-files -z | xargs -0 cp --parents -t target/book/pages
-	sed -e 's#](\.\./#](#' -e 's#](\([a-z-]*\.md\))#](docs/\1)#' docs/SUMMARY.md > target/book/pages/SUMMARY.md
+	sed -e 's#](#](docs/#' -e 's#](docs/\.\./#](#' docs/SUMMARY.md > target/book/pages/SUMMARY.md
 	cp docs/book.toml target/book && mdbook build target/book
 
 ## sim: whole clusters in simulated time, a seed each; SEEDS=2000 for more, SEED=7 to replay one

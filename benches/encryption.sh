@@ -2,14 +2,14 @@
 # What encryption inside of SQLite would cost a state: the same program, SQLCipher, with a key and without, in turns.
 # A million records as Aspen stores them, pages of 4 KiB, a cache of 16 MiB. Needs `sqlcipher` (a package of Debian).
 set -euo pipefail
-folder=$(mktemp -d)
-trap 'rm -rf "$folder"' EXIT
+directory=$(mktemp -d)
+trap 'rm -rf "$directory"' EXIT
 
 # run plain|encrypted SQL. The key is a raw one, so no time goes into deriving it.
 run() {
   local key=
   [ "$1" = plain ] || key="PRAGMA key = \"x'$(printf '%064d' 7)'\"; PRAGMA cipher_page_size = 4096;"
-  sqlcipher -bail "$folder/$1" "$key PRAGMA page_size = 4096; PRAGMA cache_size = -16384; PRAGMA journal_mode = wal; $2" > /dev/null
+  sqlcipher -bail "$directory/$1" "$key PRAGMA page_size = 4096; PRAGMA cache_size = -16384; PRAGMA journal_mode = wal; $2" > /dev/null
 }
 numbers() { echo "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT $1)"; }
 scattered="printf('key-%012d', i * 618033 % 1000000)"

@@ -1,21 +1,21 @@
 # What the run.sh of every example does: build, upload, call, compare. Read by them, not run.
 #
-# Needs a running cluster: `aspen dev --nodes 3` in this folder, or ASPEN_CONNECT, and `aspen` on the
+# Needs a running cluster: `aspen dev --nodes 3` in this directory, or ASPEN_CONNECT, and `aspen` on the
 # search path, or its path in ASPEN. Each run uses a tag of its own, so it can be run again.
 # Ends with an error at the first result that is not the expected one.
 set -eu
 
 ASPEN=${ASPEN:-aspen}
-folder=$(cd "$(dirname "$0")" && pwd)
-name=$(basename "$folder")
+directory=$(cd "$(dirname "$0")" && pwd)
+name=$(basename "$directory")
 tag="run-$(date +%s)-$$"
 
 component=$(mktemp)
 trap 'rm -f "$component"' EXIT
-if [ -x "$folder/build.sh" ]; then
-    "$folder/build.sh" "$component"
+if [ -x "$directory/build.sh" ]; then
+    "$directory/build.sh" "$component"
 else
-    "$ASPEN" build "$folder" -o "$component"
+    "$ASPEN" build "$directory" -o "$component"
 fi
 "$ASPEN" upload "$component" --name "$name"
 

@@ -1,6 +1,6 @@
 """Prints the records of a backup as `aspen scan --json` does: written from docs/backup-format.md alone.
 
-python3 backup_reader.py FOLDER [MILLISECONDS SINCE 1970]
+python3 backup_reader.py DIRECTORY [MILLISECONDS SINCE 1970]
 """
 
 import gzip
@@ -15,11 +15,11 @@ LEASE = struct.Struct("<QQQBQ")
 CHANGE_SET = struct.Struct("<HQQI")
 
 
-def content(folder, part):
+def content(directory, part):
     """Returns the bytes of a file, which must be those that the manifest tells of."""
-    data = gzip.decompress((folder / part["file"]).read_bytes())
+    data = gzip.decompress((directory / part["file"]).read_bytes())
     if len(data) != part["bytes"] or hashlib.sha256(data).hexdigest() != part["sha256"]:
-        sys.exit(f"{part['file']} is damaged")
+        sys.exit(f"{part['file']} is corrupt")
     return data
 
 
@@ -31,14 +31,14 @@ def record(data, at):
     return key, (value, *numbers), at + key_bytes + value_bytes
 
 
-def base(folder, manifest):
+def base(directory, manifest):
     """Returns the records of a whole backup, by key."""
     found = {}
     for shard in manifest["content"].values():
-        leases = {lease for lease, *_ in LEASE.iter_unpack(content(folder, shard["leases"]))}
+        leases = {lease for lease, *_ in LEASE.iter_unpack(content(directory, shard["leases"]))}
         records_hash = 0
         for part in shard["records"]:
-            data, at = content(folder, part), 0
+            data, at = content(directory, part), 0
             while at < len(data):
                 begin = at
                 key, found[key], at = record(data, at)
@@ -65,23 +65,23 @@ def change(records, data, since, time):
                 records[key] = after if kind == 1 else (records[key][0], *after[1:])
 
 
-def read(folder, time):
+def read(directory, time):
     """Returns the records as of a moment; None: the moment of a backup that was not followed."""
-    manifests = [folder / "manifest.json", *folder.glob("base-*/manifest.json")]
+    manifests = [directory / "manifest.json", *directory.glob("base-*/manifest.json")]
     bases = [(json.loads(path.read_text()), path.parent) for path in manifests if path.exists()]
-    if any(manifest["form"] != 1 for manifest, _ in bases):
-        sys.exit("this program reads form 1")
+    if any(manifest["format"] != 1 for manifest, _ in bases):
+        sys.exit("this binary reads format 1")
     bases = [(it["time"], it, path) for it, path in bases if time is None or it["time"] <= time]
     until, manifest, path = max(bases, key=lambda found: found[0])
     records = base(path, manifest)
-    segments = [json.loads(path.read_text()) for path in folder.glob("changes/segment-*.json")]
+    segments = [json.loads(path.read_text()) for path in directory.glob("changes/segment-*.json")]
     for segment in sorted(segments, key=lambda segment: segment["number"]):
         if time is None or segment["after"] >= time:
             break
         if segment["after"] > until:
             sys.exit(f"a segment is missing before {segment['number']}")
         for part in segment["changes"]:
-            change(records, content(folder / "changes", part), manifest["time"], time)
+            change(records, content(directory / "changes", part), manifest["time"], time)
         until = max(until, segment["until"])
     if time is not None and until < time:
         sys.exit(f"the backup ends at {until}")
@@ -104,8 +104,8 @@ def lease_name(lease):
     return f"{shard - 1}:{number}" if shard else f"l{number}"
 
 
-def main(folder, time=None):
-    records = read(pathlib.Path(folder), time and int(time))
+def main(directory, time=None):
+    records = read(pathlib.Path(directory), time and int(time))
     for key, (value, version, created, changed, lease) in sorted(records.items()):
         record = {
             "key": text(key),

@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-FOLDER = ROOT / "target/mutants"
+DIRECTORY = ROOT / "target/mutants"
 CRATES = [ROOT / "host/store/src", ROOT / "host/node/src"]
 SAMPLE = 60
 # Many mutants do not compile.
@@ -69,7 +69,7 @@ def mutated_body(mutant):
 
 
 def remove(is_removed):
-    """Removes the planted lines whose mark passes the test."""
+    """Removes the injected lines whose mark passes the test."""
     for file in (file for crate in CRATES for file in crate.rglob("*.rs")):
         lines = file.read_text().splitlines(keepends=True)
         kept = [line for line in lines if not any(map(is_removed, MARK.findall(line)))]
@@ -91,29 +91,29 @@ def unviable():
 
 def plant(seed):
     mutants = dict(enumerate(draw(seed)))
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    (FOLDER / "switch.rs").write_text(SWITCH.replace("DRAWN", str(DRAWN)))
+    DIRECTORY.mkdir(parents=True, exist_ok=True)
+    (DIRECTORY / "switch.rs").write_text(SWITCH.replace("DRAWN", str(DRAWN)))
     # From the bottom up, so that the numbers of lines stay right.
     for (line, body), number in sorted(((mutated_body(it), number) for number, it in mutants.items()), reverse=True):
-        (FOLDER / f"{number}.rs").write_text(body)
+        (DIRECTORY / f"{number}.rs").write_text(body)
         file = ROOT / mutants[number]["file"]
         lines = file.read_text().splitlines(keepends=True)
-        lines.insert(line, f'if crate::mutant({number}) {{ return include!("{FOLDER}/{number}.rs"); }} // mutant {number}\n')
+        lines.insert(line, f'if crate::mutant({number}) {{ return include!("{DIRECTORY}/{number}.rs"); }} // mutant {number}\n')
         file.write_text("".join(lines))
     for crate in CRATES:
         with open(crate / "lib.rs", "a") as root:
-            root.write(f'include!("{FOLDER}/switch.rs"); // mutant switch\n')
+            root.write(f'include!("{DIRECTORY}/switch.rs"); // mutant switch\n')
     while marks := unviable():
         remove(lambda mark: mark in marks)
         mutants = {number: it for number, it in mutants.items() if str(number) not in marks}
     sample = "".join(f"{number} {mutants[number]['name']}\n" for number in list(mutants)[:SAMPLE])
-    (FOLDER / "sample").write_text(sample)
+    (DIRECTORY / "sample").write_text(sample)
     print(sample, end="")
 
 
 def nextest(expression, options=(), **env):
-    """Runs tests of the planted build. Returns the result, the seconds and the name of each test that ended."""
-    listed = ["--binaries-metadata", FOLDER / "binaries.json", "--cargo-metadata", FOLDER / "cargo.json"]
+    """Runs tests of the injected build. Returns the result, the seconds and the name of each test that ended."""
+    listed = ["--binaries-metadata", DIRECTORY / "binaries.json", "--cargo-metadata", DIRECTORY / "cargo.json"]
     command = ["cargo", "nextest", "run", *listed, "--color", "never", "-E", expression, *options]
     told = subprocess.run(command, cwd=ROOT, env=os.environ | env, capture_output=True, text=True).stderr
     return [(result, float(seconds), name) for result, seconds, name in RESULT.findall(told)]
@@ -125,7 +125,7 @@ def judge(number, seconds):
     # Most mutants fail one of the shortest tests.
     while left:
         names, left = left[:TESTS_AT_ONCE], left[TESTS_AT_ONCE:]
-        config = FOLDER / f"{number}.toml"
+        config = DIRECTORY / f"{number}.toml"
         hung = f'period = "{int(20 + 4 * seconds[names[-1]])}s", terminate-after = 1, grace-period = "0s"'
         config.write_text(f"[profile.default]\nslow-timeout = {{ {hung} }}\n")
         options = ["--config-file", config, "--max-fail", "1:immediate"]
@@ -137,8 +137,8 @@ def judge(number, seconds):
 def test(expression):
     lists = {"binaries": "nextest list --workspace --list-type binaries-only --message-format json", "cargo": "metadata --format-version 1"}
     for name, command in lists.items():
-        (FOLDER / f"{name}.json").write_bytes(subprocess.check_output(["cargo", *command.split()], cwd=ROOT))
-    reached = FOLDER / "reached"
+        (DIRECTORY / f"{name}.json").write_bytes(subprocess.check_output(["cargo", *command.split()], cwd=ROOT))
+    reached = DIRECTORY / "reached"
     reached.write_text("")
     seconds = {name: seconds for result, seconds, name in nextest(expression, ASPEN_REACHED=str(reached)) if result == "PASS"}
     calls = [line.split() for line in reached.read_text().splitlines()]
@@ -149,7 +149,7 @@ def test(expression):
         print(f"{line}\n    {judge(number, tests) or f'MISSED by {min(len(tests), TESTS_MAX)} of {len(tests)} tests'}", flush=True)
 
     with ThreadPoolExecutor(2) as pool:
-        list(pool.map(verdict, (FOLDER / "sample").read_text().splitlines()))
+        list(pool.map(verdict, (DIRECTORY / "sample").read_text().splitlines()))
 
 
 if sys.argv[1:2] not in (["plant"], ["test"], ["remove"]):

@@ -1,4 +1,5 @@
-//! The cost of permissions and quotas: one check, and puts with and without them, in many short turns.
+//! Permission and quota overhead: a single check, and puts with and without checks in short
+//! alternating runs.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -12,12 +13,13 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load::{self, Done, THREE_NODES, Work};
 
-/// Measures puts with 256 in flight, on one cluster: two clusters differ by more than a check costs.
+/// Measures puts with 256 in flight. Uses one cluster because the variance between clusters exceeds
+/// the cost of a check.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     check()?;
     println!("puts, 256 in flight: {THREE_NODES}");
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     cluster.run(&["access", "role", "writer", "write:key-*", "read:other-*", "call:bank"])?;
     let writer =
         cluster.run(&["access", "add", "bench", "--role", "writer", "--budget", "100000000"])?;
@@ -52,7 +54,8 @@ fn put_under_quota(client: Client, n: u64) -> Done {
     Box::pin(async move { Ok(client.put(key, [b'v'; 100]).await.map(drop)?) })
 }
 
-/// Prints the median ratio of two rates, in ten times `time`. Turns are short, so a flush spoils few of them.
+/// Prints the median ratio of two rates, measured over 10 x `time`. Runs are short, so a flush
+/// affects few of them.
 async fn in_turns(
     what: &str,
     with: (&Client, Work),
@@ -73,7 +76,7 @@ async fn in_turns(
     Ok(())
 }
 
-/// Prints the time of the check of one put, for which the last of 16 permissions counts.
+/// Prints the time to authorize a put that matches the last of 16 permissions.
 fn check() -> Result<(), Failure> {
     const CHECKS: u32 = 1_000_000;
     let permissions = (10..26).map(|team| format!("write:team-{team}/*").parse());

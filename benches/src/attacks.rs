@@ -1,9 +1,9 @@
-//! The CPU time that hostile guests get for their fuel: time per million, and of a whole call.
+//! CPU time that hostile guests can consume, per million fuel and per call.
 //!
-//! Apply runs one entry after the other, so a call that is cheap in fuel and dear in time would let
-//! one user stop all others. Each attack repeats its work until its fuel ends, or until a limit
-//! other than fuel ends it. The state is in memory, as the data that a shard uses are in its caches.
-//! Attacks that end early are about a cost that comes once per call: for them the whole call counts.
+//! Entries are applied sequentially, so a slow call that uses little fuel would let one user stall
+//! all others. Each attack repeats until it runs out of fuel or hits another limit. The state is in
+//! memory, like a shard's cached working set. Attacks that finish early target a per-call cost and
+//! are judged by total call time.
 
 use std::fs;
 
@@ -20,14 +20,13 @@ use bytes::Bytes;
 use crate::attack_guests::{Attack, attacks};
 use crate::failure::Failure;
 
-/// The most that a million fuel should buy.
+/// Target maximum time per million fuel.
 const GOAL_US: f64 = 1_000.0;
 
-/// The most that a call should take if its attack is about a cost which comes once.
+/// Target maximum call time for attacks on a per-call cost.
 const ONCE_GOAL_US: f64 = 10_000.0;
 
-/// The number of times that each attack runs; the fastest run counts, which others on the machine
-/// disturbed least.
+/// Runs per attack. The fastest is reported because it has the least noise.
 const ROUNDS: usize = 5;
 
 const KEYS: u32 = 20_000;
@@ -51,7 +50,7 @@ impl AttackResult {
     }
 }
 
-/// Runs every attack, at both optimisation levels.
+/// Runs every attack at both optimization levels.
 pub fn measure() -> Result<(), Failure> {
     println!("\nhostile calls: CPU per million fuel, and of the whole call");
     for level in [Level::None, Level::Speed] {
@@ -138,7 +137,7 @@ fn one(
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
     };
-    // Compiles.
+    // The first call compiles the component.
     let mut result = functions.call(model, &input)?;
     let mut us = f64::INFINITY;
     for _ in 0..ROUNDS {
@@ -153,7 +152,7 @@ fn one(
 
 /// Microseconds of CPU time of this thread, system calls and page faults included.
 fn thread_us() -> Result<f64, Failure> {
-    // The kernel brings the figure up to date when it schedules; else it is 4 ms old.
+    // The kernel updates the counter on scheduling; otherwise it can be 4 ms stale.
     std::thread::yield_now();
     let text = fs::read_to_string("/proc/thread-self/schedstat")?;
     let nanoseconds = text.split_whitespace().next().ok_or("schedstat is empty")?;

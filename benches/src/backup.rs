@@ -1,4 +1,4 @@
-//! A backup of 1 GB while others write, and its restore, against a copy of as many bytes by `cp`.
+//! Backup of 1 GB under write load, and its restore, compared with `cp` on the same volume of data.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -18,19 +18,19 @@ use crate::peers::Servers;
 /// Keys of 1,000 bytes each.
 const KEYS: u64 = 1_000_000;
 
-/// Keys that are written at once, with one tag.
+/// Keys per write, all with the same tag.
 const BATCH: u64 = 500;
 
-/// Writes of others under way.
+/// Foreground writes in flight.
 const IN_FLIGHT: usize = 64;
 
-/// Turns with a backup, each between two turns without.
+/// Number of runs with a backup, each between two baseline runs.
 const TURNS: usize = 11;
 
-/// The time of the writes before a whole backup, and after it.
+/// Duration of the write load before and after a full backup.
 const AROUND: Duration = Duration::from_secs(40);
 
-/// The time for which the cluster is followed.
+/// Duration of the continuous backup.
 const FOLLOWED: Duration = Duration::from_secs(15);
 
 /// Measures on three nodes with eight shards.
@@ -39,32 +39,32 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         "\nbackup of {KEYS} keys with 1,000 bytes, half of them random: {}",
         load::THREE_NODES
     );
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(&folder.path().join("cluster"), 3, 8)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(&directory.path().join("cluster"), 3, 8)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     runtime.block_on(fill(&client))?;
     let rate = |time| {
         Ok::<_, Failure>(runtime.block_on(load::run(&client, load::put, IN_FLIGHT, time))?.rate)
     };
-    let (saved, connect) = (folder.path().join("saved"), cluster.folder().to_path_buf());
+    let (saved, connect) = (directory.path().join("saved"), cluster.directory().to_path_buf());
     println!("backup, quiet cluster     {}", speed(run(&connect, &["backup".as_ref(), &saved])?));
     println!(
         "backup check              {}",
         speed(run(&connect, &["backup".as_ref(), "check".as_ref(), &saved])?)
     );
-    in_turns(folder.path(), &connect, &|| rate(time))?;
-    whole(&folder.path().join("whole"), &connect, &rate)?;
-    follow(&folder.path().join("followed"), &connect, &rate)?;
+    in_turns(directory.path(), &connect, &|| rate(time))?;
+    whole(&directory.path().join("whole"), &connect, &rate)?;
+    follow(&directory.path().join("followed"), &connect, &rate)?;
     runtime.block_on(client.close());
     cluster.stop()?;
 
-    let data = folder.path().join("restored");
+    let data = directory.path().join("restored");
     println!(
         "restore                   {}",
         speed(run(&connect, &["restore".as_ref(), &saved, "--data".as_ref(), &data])?)
     );
-    let plain = folder.path().join("plain");
+    let plain = directory.path().join("plain");
     std::fs::write(&plain, vec![7; (KEYS * 1_000) as usize])?;
     let begun = Instant::now();
     let copied = Command::new("sh")
@@ -76,12 +76,13 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         true => println!("cp of as many bytes       {}", speed(begun.elapsed())),
         false => return Err("cp fails".into()),
     }
-    etcd(folder.path())
+    etcd(directory.path())
 }
 
-/// Tells what a backup takes from others. Each turn has the beginning of a backup, in which it rests least.
+/// Reports a backup's impact on other clients. Each run covers the start of a backup, when it is
+/// least throttled.
 fn in_turns(
-    folder: &Path,
+    directory: &Path,
     connect: &Path,
     rate: &impl Fn() -> Result<f64, Failure>,
 ) -> Result<(), Failure> {
@@ -92,7 +93,7 @@ fn in_turns(
             .arg("--connect")
             .arg(connect)
             .arg("backup")
-            .arg(folder.join(turn.to_string()))
+            .arg(directory.join(turn.to_string()))
             .spawn()?;
         let beside = rate();
         if backup.try_wait()?.is_some() {
@@ -109,15 +110,15 @@ fn in_turns(
     Ok(())
 }
 
-/// Tells what a backup takes from others from its beginning to its end: its views grow old meanwhile.
+/// Reports the impact on other clients over an entire backup, as its read views age.
 fn whole(
-    folder: &Path,
+    directory: &Path,
     connect: &Path,
     rate: &impl Fn(Duration) -> Result<f64, Failure>,
 ) -> Result<(), Failure> {
     let before = rate(AROUND)?;
     let mut backup = Command::new(aspen()?);
-    backup.arg("--connect").arg(connect).arg("backup").arg(folder).stdout(Stdio::null());
+    backup.arg("--connect").arg(connect).arg("backup").arg(directory).stdout(Stdio::null());
     let (begun, mut backup, mut rates) = (Instant::now(), Servers(vec![backup.spawn()?]), vec![]);
     let ended = loop {
         rates.push(rate(AROUND / 10)?);
@@ -131,21 +132,22 @@ fn whole(
     let (took, after) = (speed(begun.elapsed()), rate(AROUND)?);
     let during = rates.iter().sum::<f64>() / rates.len() as f64;
     println!(
-        "backup, busy cluster      {took}; puts {:.2} of those without ({before:.0}, {during:.0}, {after:.0}/s)",
+        "backup, busy cluster      {took}; puts {:.2} of those without ({before:.0}, {during:.0}, \
+         {after:.0}/s)",
         2.0 * during / (before + after)
     );
     Ok(())
 }
 
-/// Follows the cluster while others write, and tells how far behind the backup is.
+/// Runs a continuous backup under write load and reports its lag.
 fn follow(
-    folder: &Path,
+    directory: &Path,
     connect: &Path,
     rate: &impl Fn(Duration) -> Result<f64, Failure>,
 ) -> Result<(), Failure> {
     let before = rate(FOLLOWED)?;
     let mut follow = Command::new(aspen()?);
-    follow.arg("--connect").arg(connect).args(["backup", "follow", "--json"]).arg(folder);
+    follow.arg("--connect").arg(connect).args(["backup", "follow", "--json"]).arg(directory);
     let mut process = follow.stdout(Stdio::piped()).spawn()?;
     let lines = BufReader::new(process.stdout.take().ok_or("the process has an output")?).lines();
     let (sender, behind) = channel();
@@ -157,14 +159,14 @@ fn follow(
             let _ = sender.send(until.map(|until| now.saturating_sub(until).as_secs_f64()));
         }
     });
-    // The whole backup comes first.
+    // Wait for the initial full backup.
     while behind.recv()?.is_some() {}
     let busy = rate(FOLLOWED)?;
     process.kill()?;
     process.wait()?;
     reader.join().map_err(|_| "the reader panicked")?;
     let quiet = (before + rate(FOLLOWED)?) / 2.0;
-    // A moment is saved again when the next one is.
+    // The lag keeps growing until the next recovery point is saved.
     let most = behind.iter().flatten().fold(0.0, f64::max) + 5.0;
     println!(
         "backup follow             up to {most:.1} s behind; others did {:.0}% less",
@@ -174,10 +176,12 @@ fn follow(
 }
 
 /// Measures a snapshot of 100,000 such keys in one node of etcd, if it is installed.
-fn etcd(folder: &Path) -> Result<(), Failure> {
+fn etcd(directory: &Path) -> Result<(), Failure> {
     let address = "http://127.0.0.1:42379";
     let mut etcd = Command::new("etcd");
-    etcd.arg("--data-dir").arg(folder.join("etcd")).args(["--quota-backend-bytes", "8589934592"]);
+    etcd.arg("--data-dir")
+        .arg(directory.join("etcd"))
+        .args(["--quota-backend-bytes", "8589934592"]);
     etcd.args(["--listen-client-urls", address, "--advertise-client-urls", address]);
     etcd.args(["--listen-peer-urls", "http://127.0.0.1:42380"]);
     let Ok(mut etcd) = etcd.stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
@@ -196,7 +200,7 @@ fn etcd(folder: &Path) -> Result<(), Failure> {
     };
     // It writes the keys, and then fails if etcd took more memory than it should.
     let _ = control(&["check", "datascale", "--load", "m"]);
-    let saved = folder.join("etcd.snapshot");
+    let saved = directory.join("etcd.snapshot");
     let measured = control(&["snapshot", "save", &saved.to_string_lossy()])
         .and_then(|took| Ok((took, std::fs::metadata(saved)?.len())));
     etcd.kill()?;
@@ -207,7 +211,7 @@ fn etcd(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs `aspen` to its end.
+/// Runs `aspen` to completion.
 fn run(connect: &Path, args: &[&Path]) -> Result<Duration, Failure> {
     let begun = Instant::now();
     let ended = Command::new(aspen()?).arg("--connect").arg(connect).args(args).output()?;
@@ -241,7 +245,7 @@ async fn fill(client: &Client) -> Result<(), Failure> {
         let (client, some) = (client.clone(), some.build()?);
         writes.spawn(async move { client.write(some).await.map(drop) });
         while writes.len() > 16 {
-            writes.join_next().await.ok_or("a write is under way")???;
+            writes.join_next().await.ok_or("a write is in progress")???;
         }
     }
     while let Some(written) = writes.join_next().await {

@@ -1,4 +1,4 @@
-//! The cost of one function call in apply, above the cost of its reads and writes.
+//! The cost of applying one function call, excluding its reads and writes.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ const ACCOUNTS: u64 = 10_000;
 const CALLS: u64 = 20_000;
 const ROUNDS: usize = 9;
 
-/// Measures calls of `bank` over the state in memory, on one thread, as apply makes them.
+/// Measures `bank` calls against in-memory state on one thread, as in the apply loop.
 pub fn measure(bank: &[u8], echo: &[u8]) -> Result<(), Failure> {
     println!("\none call in apply (state in memory, one thread, a fresh instance each)");
     let [bank, echo] = [bank, echo].map(Bytes::copy_from_slice);
@@ -30,7 +30,7 @@ pub fn measure(bank: &[u8], echo: &[u8]) -> Result<(), Failure> {
 /// The median times of a call that does nothing and of a transfer, and the fuel of both.
 pub type Cost = ([Duration; 2], [u64; 2]);
 
-/// Measures calls of a bank, in whatever language, after one call that compiles it.
+/// Measures calls to a bank written in any language, after a warm-up call that compiles it.
 pub fn cost(bank: Vec<u8>, calls: u64) -> Result<Cost, Failure> {
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let measure = move || {
@@ -79,7 +79,8 @@ fn cost_of(
     Ok(([empty, transfer], fuel))
 }
 
-/// Measures typed arguments and results: one `bool`, a small record, and one with a text of a KiB.
+/// Measures typed arguments and results: a `bool`, a small record, and a record with a 1 KiB
+/// string.
 fn typed(echo: &Bytes) -> Result<[Duration; 3], Failure> {
     let (functions, model, component) = shard(echo)?;
     let field = |name: &str, val| (name.to_string(), val);

@@ -1,4 +1,4 @@
-//! The change log: what it costs writes, and how soon those who watch are told.
+//! Change log write overhead and watch notification latency.
 
 use std::time::{Duration, Instant};
 
@@ -14,22 +14,23 @@ use crate::disk;
 use crate::failure::Failure;
 use crate::load::{self, Work};
 
-/// Turns of each cluster, of an eighth of a load's time each. Together they cover several flushes and snapshots.
+/// Runs per cluster, each 1/8 of the workload duration. Together they cover several flushes and
+/// snapshots.
 const TURNS: usize = 40;
 
-/// Turns with watches, each between two turns without, of a quarter of a load's time.
+/// Runs with watches, each 1/4 of the workload duration and between two baseline runs.
 const WATCH_TURNS: usize = 9;
 
 const IN_FLIGHT: usize = 256;
 
-/// Writes whose way to a watcher is timed.
-const TOLD: usize = 200;
+/// Number of writes sampled for delivery latency.
+const DELIVERED: usize = 200;
 
 /// Measures both on three nodes with one shard.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nchange log: {}", load::THREE_NODES);
-    let folder = tempfile::tempdir_in("target")?;
-    let start = |name| Cluster::start(&folder.path().join(name), 3, 1);
+    let directory = tempfile::tempdir_in("target")?;
+    let start = |name| Cluster::start(&directory.path().join(name), 3, 1);
     let (cluster, without) = (start("with")?, start("without")?);
     without.run(&["retention", "--time", "0"])?;
     let runtime = load::client_runtime()?;
@@ -46,8 +47,8 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Prints the costs of a cluster with the change log, and of one without. A flush may reach into the turn of the other cluster
-/// and flatter the rates; the CPU time counts every flush where it belongs.
+/// Prints the costs with and without the change log. A flush may overlap the other cluster's run
+/// and skew the rates; CPU time attributes every flush correctly.
 async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result<(), Failure> {
     let clients = try_join_all(clusters.map(Cluster::client)).await?;
     try_join_all(clients.iter().map(|client| load::open_accounts(client, bank))).await?;
@@ -79,21 +80,21 @@ async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result
     print("most memory of a node, MB", clusters.map(|it| memory(it).unwrap_or(f64::NAN)));
     print(
         "disk of a node, MB",
-        clusters.map(|it| disk::bytes(&it.folder().join("node-1")) as f64 / 1e6),
+        clusters.map(|it| disk::bytes(&it.directory().join("node-1")) as f64 / 1e6),
     );
     join_all(clients.iter().map(Client::close)).await;
     Ok(())
 }
 
-/// Prints the rate of puts while this many watch one key, against the rates before and after, in turns; and the time from a put
-/// of that key to all of them.
+/// Prints the put rate with many watches on one key, relative to the rates before and after, and
+/// the time to deliver a put of that key to all watches.
 async fn watch(
     cluster: &Cluster,
     client: &Client,
     watchers: usize,
     time: Duration,
 ) -> Result<(), Failure> {
-    // The median of short runs: a flush spoils few of them.
+    // Use the median of short runs, since a flush affects few of them.
     let rate = async || {
         let mut rates = vec![];
         for _ in 0..5 {
@@ -101,12 +102,12 @@ async fn watch(
         }
         Ok::<_, Failure>(median(rates))
     };
-    let (mut before, mut ratios, mut told) = (rate().await?, vec![], 0.0);
+    let (mut before, mut ratios, mut reported) = (rate().await?, vec![], 0.0);
     for turn in 1..=WATCH_TURNS {
         let (clients, watches) = open(cluster, watchers).await?;
         let with = rate().await?;
         if turn == WATCH_TURNS {
-            told = until_told(client, watches).await?;
+            reported = until_reported(client, watches).await?;
         }
         join_all(clients.iter().map(Client::close)).await;
         let after = rate().await?;
@@ -115,27 +116,27 @@ async fn watch(
     }
     ratios.sort_by(f64::total_cmp);
     println!(
-        "{watchers:>6} watch a key: puts of others {:.2} of the rate without {ratios:.2?}; from a put of the key to all of them \
-         {told:.1} ms",
+        "{watchers:>6} watch a key: puts of others {:.2} of the rate without {ratios:.2?}; from a \
+         put of the key to all of them {reported:.1} ms",
         median(ratios.clone())
     );
     Ok(())
 }
 
-/// Returns the median of the milliseconds from a put of the watched key until all watches are told.
-pub async fn until_told(client: &Client, mut watches: Vec<Watch>) -> Result<f64, Failure> {
+/// Returns the median time in milliseconds from a put until all watches are notified.
+pub async fn until_reported(client: &Client, mut watches: Vec<Watch>) -> Result<f64, Failure> {
     let mut took = vec![];
-    for _ in 0..(TOLD * 100 / watches.len()).clamp(5, TOLD) {
+    for _ in 0..(DELIVERED * 100 / watches.len()).clamp(5, DELIVERED) {
         let asked = Instant::now();
         client.put("told", "x").await?;
-        watches = all_told(watches).await?;
+        watches = all_delivered(watches).await?;
         took.push(asked.elapsed());
     }
     took.sort();
     Ok(took[took.len() / 2].as_secs_f64() * 1e3)
 }
 
-/// Opens watches of one key, a thousand on each connection.
+/// Opens watches on one key, 1,000 per connection.
 pub async fn open(
     cluster: &Cluster,
     watchers: usize,
@@ -152,7 +153,7 @@ pub async fn open(
     Ok((clients, watches))
 }
 
-async fn all_told(watches: Vec<Watch>) -> Result<Vec<Watch>, Failure> {
+async fn all_delivered(watches: Vec<Watch>) -> Result<Vec<Watch>, Failure> {
     let mut tasks = JoinSet::new();
     for mut watch in watches {
         tasks.spawn(async move {
@@ -160,9 +161,9 @@ async fn all_told(watches: Vec<Watch>) -> Result<Vec<Watch>, Failure> {
             Ok::<_, Failure>(watch)
         });
     }
-    let mut told = vec![];
+    let mut reported = vec![];
     while let Some(watch) = tasks.join_next().await {
-        told.push(watch??);
+        reported.push(watch??);
     }
-    Ok(told)
+    Ok(reported)
 }

@@ -1,4 +1,5 @@
-//! Much that comes and goes: a million keys removed at once, and a day's writes and deletes over few keys.
+//! Churn: bulk deletion of a million keys, and a day's worth of writes and deletes on a small key
+//! set.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,18 +14,19 @@ use crate::dev::megabytes;
 use crate::disk;
 use crate::failure::Failure;
 use crate::load::{self, spread};
-use crate::paced::PacedWrites;
 use crate::scan::{KEYS, fill};
+use crate::throttled::ThrottledWrites;
 
 const SHARDS: u16 = 8;
 
-/// Small writes a second beside the removal.
+/// Small writes per second during the deletion.
 const RATE: u64 = 1_000;
 
-/// The pause after the keys were written, and the time of the small writes alone: about that of the removal.
+/// Length of the pause after loading the keys and of the baseline run; roughly the time the
+/// deletion takes.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// Writes and deletes, in equal parts after each of which the first node is looked at.
+/// Total writes and deletes. The first node is sampled at equal intervals.
 const WRITES: u64 = 10_000_000;
 const PARTS: u64 = 50;
 const CHURNED_KEYS: u64 = 10_000;
@@ -32,18 +34,18 @@ const IN_FLIGHT: usize = 256;
 
 /// Measures the removal on three nodes.
 pub fn removal() -> Result<(), Failure> {
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, SHARDS)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, SHARDS)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     println!("\nremoval of {KEYS} keys of 100 bytes: {}", load::THREE_NODES);
     runtime.block_on(fill(&client, SHARDS))?;
-    // Until the flushes and snapshots of the million are over.
+    // Wait for the flushes and snapshots triggered by the load.
     std::thread::sleep(QUIET);
-    let small = PacedWrites::start(&runtime, &client, RATE);
+    let small = ThrottledWrites::start(&runtime, &client, RATE);
     std::thread::sleep(QUIET);
     small.finish(&runtime)?.print("small writes before");
-    let (begun, small) = (Instant::now(), PacedWrites::start(&runtime, &client, RATE));
+    let (begun, small) = (Instant::now(), ThrottledWrites::start(&runtime, &client, RATE));
     let removed = runtime.block_on(client.delete_range(KeyRange::prefix("key-"), |_| {}))?;
     let took = begun.elapsed().as_secs_f64();
     let beside = small.finish(&runtime)?;
@@ -56,15 +58,16 @@ pub fn removal() -> Result<(), Failure> {
 
 /// Measures the writes and deletes on three nodes.
 pub fn measure() -> Result<(), Failure> {
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     let mut series = ["disk, MiB", "memory, MB", "open files"].map(|title| (title, vec![]));
     println!(
-        "\n{WRITES} puts and deletes over {CHURNED_KEYS} keys; disk, memory and open files of one node"
+        "\n{WRITES} puts and deletes over {CHURNED_KEYS} keys; disk, memory and open files of one \
+         node"
     );
-    let (process, node) = (cluster.process(1)?, cluster.folder().join("node-1"));
+    let (process, node) = (cluster.process(1)?, cluster.directory().join("node-1"));
     let next = Arc::new(AtomicU64::new(0));
     for part in 1..=PARTS {
         let begun = Instant::now();
@@ -87,7 +90,7 @@ pub fn measure() -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Puts two thirds of the time and deletes else, until `next` reaches `end`.
+/// Issues two-thirds puts and one-third deletes until `next` reaches `end`.
 async fn churn(client: &Client, next: &Arc<AtomicU64>, end: u64) -> Result<(), Failure> {
     let mut tasks = JoinSet::new();
     for _ in 0..IN_FLIGHT {

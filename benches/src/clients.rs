@@ -1,6 +1,6 @@
-//! The clients for Python and Node.js beside the one in Rust, in turns.
+//! Compares the Python and Node.js clients with the Rust client in alternating runs.
 //!
-//! Leaves out languages that are not installed, and says so.
+//! Languages that are not installed are reported and skipped.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,29 +14,29 @@ use crate::dev;
 use crate::failure::Failure;
 use crate::load::{self, THREE_NODES, Work};
 
-/// Operations in flight, of one process.
+/// Operations in flight per process.
 const IN_FLIGHT: usize = 256;
 
-/// Turns of each client; the middle one counts.
+/// Runs per client; the median is reported.
 const TURNS: usize = 3;
 
-/// The name of a language, its program, and the program that makes the load.
+/// Each language's name, interpreter and load script.
 const LANGUAGES: [(&str, &str, &str); 2] =
     [("Python", "python3", "benches/clients/load.py"), ("Node.js", "node", "load.mjs")];
 
 /// Measures puts and calls.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nclients in other languages, {IN_FLIGHT} in flight of one process ({THREE_NODES})");
-    let (folder, packages) = (tempfile::tempdir_in("target")?, tempfile::tempdir_in("target")?);
+    let (directory, packages) = (tempfile::tempdir_in("target")?, tempfile::tempdir_in("target")?);
     let built = dev::aspen()?.with_file_name("");
     let mut put_together = Command::new("sh");
     put_together.arg("host/clients/put-together.sh").arg(built).arg(packages.path());
     if !put_together.status()?.success() {
         return Err("the packages are not built: `cargo build --workspace --lib`".into());
     }
-    // Node.js looks for packages beside the program.
+    // Node.js resolves packages relative to the script.
     std::fs::copy("benches/clients/load.mjs", packages.path().join("load.mjs"))?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = Runtime::new()?;
     let client = runtime.block_on(cluster.client())?;
     runtime.block_on(load::open_accounts(&client, bank))?;
@@ -65,7 +65,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Returns the rate of one turn; `None` if the language is not installed.
+/// Returns the rate of one run, or `None` if the language is not installed.
 fn run(
     program: &str,
     script: &str,
@@ -75,16 +75,16 @@ fn run(
     what: &str,
 ) -> Result<Option<f64>, Failure> {
     let mut command = Command::new(program);
-    // The script of Node.js is in the folder of the packages, that of Python in this one.
+    // The Node.js script is in the package directory; the Python script is in this one.
     let copied = packages.join(script);
     command.arg(if copied.exists() { &copied } else { Path::new(script) });
-    command.arg(cluster.folder()).arg(time.as_secs().to_string()).arg(what);
+    command.arg(cluster.directory()).arg(time.as_secs().to_string()).arg(what);
     let output = match command.env("PYTHONPATH", packages).output() {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         output => output?,
     };
-    let told = String::from_utf8_lossy(&output.stdout);
-    let rate = told.trim().parse();
+    let reported = String::from_utf8_lossy(&output.stdout);
+    let rate = reported.trim().parse();
     Ok(Some(rate.map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?))
 }
 

@@ -1,7 +1,7 @@
-//! Several nodes as processes of their own, as in production: `aspen node` for each.
+//! A cluster with one `aspen node` process per node, as in production.
 //!
-//! Promises that no process outlives the cluster. The CPU time of each process is told by thread: sockets and
-//! consensus, the log, apply, flush.
+//! Guarantees that no process outlives the cluster. CPU time is reported per thread: network and
+//! consensus, log, apply, flush.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,16 +20,16 @@ use crate::cpu;
 use crate::dev::aspen;
 use crate::failure::Failure;
 
-/// The time that the nodes may take to stop.
+/// Shutdown timeout for the nodes.
 const STOP_WAIT: Duration = Duration::from_secs(60);
 
-/// A running cluster; killed however its measurement ends.
+/// A running cluster, killed on drop.
 pub struct Cluster {
-    folder: PathBuf,
+    directory: PathBuf,
     nodes: Vec<Node>,
 }
 
-/// The process of a node, and its output: a node whose output nobody takes would end.
+/// A node's process and its output pipe. The node would exit if the pipe were closed.
 struct Node {
     child: Child,
     _output: BufReader<ChildStdout>,
@@ -37,19 +37,19 @@ struct Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Ended already: then there is nothing to kill.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 impl Node {
-    /// With a `filter` the node logs into a file beside its folder.
-    fn start(folder: &Path, filter: Option<&str>) -> Result<Node, Failure> {
+    /// If `filter` is set, the node logs to a file next to its directory.
+    fn start(directory: &Path, filter: Option<&str>) -> Result<Node, Failure> {
         let mut command = Command::new(aspen()?);
-        command.arg("node").arg("--data").arg(folder).stdout(Stdio::piped());
+        command.arg("node").arg("--data").arg(directory).stdout(Stdio::piped());
         if let Some(filter) = filter {
-            command.args(["--log", filter]).stderr(File::create(folder.with_extension("log"))?);
+            command.args(["--log", filter]).stderr(File::create(directory.with_extension("log"))?);
         }
         let mut child = command.spawn()?;
         let mut output = BufReader::new(child.stdout.take().ok_or("no output")?);
@@ -64,52 +64,52 @@ impl Node {
 }
 
 impl Cluster {
-    /// Starts `nodes` nodes with `shards` shards in `folder`.
-    pub fn start(folder: &Path, nodes: u16, shards: u16) -> Result<Cluster, Failure> {
-        Self::start_logging(folder, nodes, shards, None)
+    /// Starts `nodes` nodes with `shards` shards in `directory`.
+    pub fn start(directory: &Path, nodes: u16, shards: u16) -> Result<Cluster, Failure> {
+        Self::start_logging(directory, nodes, shards, None)
     }
 
-    /// Does as [`Self::start`]; the events that `filter` names go to [`Self::log`].
+    /// Like [`Self::start`], but records events that match `filter` in [`Self::log`].
     pub fn start_logging(
-        folder: &Path,
+        directory: &Path,
         nodes: u16,
         shards: u16,
         filter: Option<&'static str>,
     ) -> Result<Cluster, Failure> {
         let maker = Runtime::new()?;
-        let made = DevCluster::start(folder, Some(nodes), Some(shards), None, Timing::default());
+        let made = DevCluster::start(directory, Some(nodes), Some(shards), None, Timing::default());
         let made = maker.block_on(made)?;
         maker.block_on(made.stop());
         drop(maker);
-        let mut cluster = Cluster { folder: folder.to_path_buf(), nodes: vec![] };
-        // A node is ready when it finds a majority: the first waits for the second.
+        let mut cluster = Cluster { directory: directory.to_path_buf(), nodes: vec![] };
+        // A node is ready only once it has a quorum, so the first waits for the second.
         let starts: Vec<_> = (1..=nodes)
             .map(|node| {
-                let folder = cluster.node_folder(node);
+                let directory = cluster.node_directory(node);
                 std::thread::spawn(move || {
-                    Node::start(&folder, filter).map_err(|error| error.to_string())
+                    Node::start(&directory, filter).map_err(|error| error.to_string())
                 })
             })
             .collect();
-        // All are waited for, so that none is left running if another has failed.
+        // Wait for all nodes so that none is left running if another fails.
         for started in starts.into_iter().map(|start| start.join()).collect::<Vec<_>>() {
             cluster.nodes.push(started.map_err(|_| "the start of a node failed")??);
         }
         Ok(cluster)
     }
 
-    fn node_folder(&self, node: u16) -> PathBuf {
-        self.folder.join(format!("node-{node}"))
+    fn node_directory(&self, node: u16) -> PathBuf {
+        self.directory.join(format!("node-{node}"))
     }
 
-    /// Returns the folder with the ticket.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    /// Returns the directory with the ticket.
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Returns the log of a node.
     pub fn log(&self, node: u16) -> Result<String, Failure> {
-        Ok(std::fs::read_to_string(self.node_folder(node).with_extension("log"))?)
+        Ok(std::fs::read_to_string(self.node_directory(node).with_extension("log"))?)
     }
 
     /// Returns the id of a node's process.
@@ -118,10 +118,10 @@ impl Cluster {
         Ok(node.child.id())
     }
 
-    /// Runs a command of `aspen` on the cluster, and returns its output.
+    /// Runs an `aspen` command against the cluster and returns its output.
     pub fn run(&self, args: &[&str]) -> Result<String, Failure> {
         let output =
-            Command::new(aspen()?).arg("--connect").arg(&self.folder).args(args).output()?;
+            Command::new(aspen()?).arg("--connect").arg(&self.directory).args(args).output()?;
         match output.status.success() {
             true => Ok(String::from_utf8(output.stdout)?),
             false => Err(String::from_utf8(output.stderr)?.into()),
@@ -130,11 +130,12 @@ impl Cluster {
 
     /// Connects a client that works on the calling runtime.
     pub async fn client(&self) -> Result<Client, Failure> {
-        let ticket = std::fs::read_to_string(self.folder.join("ticket"))?;
+        let ticket = std::fs::read_to_string(self.directory.join("ticket"))?;
         Ok(Client::connect(&ticket).await?)
     }
 
-    /// Connects clients, each with a session and its own connection to the leader: a load then measures no handshakes.
+    /// Connects clients, each with its own session and leader connection, so that measurements
+    /// exclude handshakes.
     pub async fn warm_clients(&self, count: usize) -> Result<Vec<Client>, Failure> {
         let mut clients = vec![];
         for _ in 0..count {
@@ -145,7 +146,7 @@ impl Cluster {
         Ok(clients)
     }
 
-    /// Returns the CPU seconds so far by part: of each node, and of this process.
+    /// Returns a breakdown of the CPU seconds used by each node and by this process.
     pub fn cpu(&self) -> BTreeMap<String, f64> {
         let mut parts = BTreeMap::new();
         let mut add = |who: &str, process: &str| {
@@ -176,9 +177,9 @@ impl Cluster {
 
     /// Starts a node that was killed.
     pub fn start_again(&mut self, node: u16) -> Result<(), Failure> {
-        let folder = self.node_folder(node);
+        let directory = self.node_directory(node);
         let killed = self.nodes.get_mut(usize::from(node) - 1).ok_or("no such node")?;
-        *killed = Node::start(&folder, None)?;
+        *killed = Node::start(&directory, None)?;
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Comparing two builds: both do the same parts in turns, so that a machine that changes its speed changes both.
+//! Compares two builds. Runs alternate so that changes in machine speed affect both equally.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,29 +6,29 @@ use std::process::{Command, Stdio};
 
 use crate::failure::Failure;
 
-/// Times that each build does all parts.
+/// Number of runs per build.
 const TURNS: usize = 3;
 
-/// The words in front of the figures of `failover` and `scale`.
+/// Text that precedes the results of `failover` and `scale`.
 const TIMES: [&str; 3] = ["no client has an answer for ", "one client for ", ": put "];
 
-/// The figures of one build, by its turns.
+/// One build's results for each run.
 #[derive(Default)]
-struct Figures {
+struct Results {
     /// The rate, and the p50 and p99 in milliseconds, of each load.
     loads: BTreeMap<String, Vec<[f64; 3]>>,
-    /// The figures of [`TIMES`].
+    /// The results for [`TIMES`].
     times: BTreeMap<String, Vec<f64>>,
 }
 
-/// Runs `arguments` with this program and with `base`, which is one of another build, and prints the ratios.
+/// Runs this binary and the `base` binary with `arguments`, and prints the ratios.
 pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
     let own = std::env::current_exe()?;
-    let (mut before, mut now) = (Figures::default(), Figures::default());
+    let (mut before, mut now) = (Results::default(), Results::default());
     for turn in 1..=TURNS {
-        for (program, figures) in [(base, &mut before), (&own, &mut now)] {
+        for (program, results) in [(base, &mut before), (&own, &mut now)] {
             println!("turn {turn} of {TURNS}: {}", program.display());
-            run(program, arguments, figures)?;
+            run(program, arguments, results)?;
         }
     }
     println!(
@@ -49,7 +49,8 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
         let ([rate, p50, p99], [rate_before, p50_before, p99_before]) =
             (medians(&turns), medians(turns_before));
         println!(
-            "{load:<54} {rate_before:>8.0}/s {rate:>8.0}/s {:>6.2}x {:>6.2}x  {p99_before:.1} and {p99:.1} ms",
+            "{load:<54} {rate_before:>8.0}/s {rate:>8.0}/s {:>6.2}x {:>6.2}x  {p99_before:.1} and \
+             {p99:.1} ms",
             rate / rate_before,
             p50 / p50_before,
         );
@@ -61,27 +62,27 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
     crate::plot::bars("base", "rate, as a multiple of the earlier build's", &bars)
 }
 
-/// Runs a program once and adds its figures.
-fn run(program: &Path, arguments: &[String], figures: &mut Figures) -> Result<(), Failure> {
+/// Runs a binary once and records its results.
+fn run(program: &Path, arguments: &[String], results: &mut Results) -> Result<(), Failure> {
     let run = Command::new(program).args(arguments).stderr(Stdio::inherit()).output()?;
     if !run.status.success() {
         return Err(format!("{} failed", program.display()).into());
     }
     for line in String::from_utf8(run.stdout)?.lines() {
         if let Some((load, turn)) = load(line) {
-            figures.loads.entry(load).or_default().push(turn);
+            results.loads.entry(load).or_default().push(turn);
         }
         for words in TIMES {
             let Some(time) = number_after(line, words) else { continue };
             let case = line.split([',', ':']).next().unwrap_or_default().trim();
             let what = format!("{case}: {}", words.trim_matches([':', ' ']));
-            figures.times.entry(what).or_default().push(time);
+            results.times.entry(what).or_default().push(time);
         }
     }
     Ok(())
 }
 
-/// Reads a line that `load::print` wrote: the load; its rate, and its p50 and p99 in milliseconds.
+/// Parses a `load::print` line into the workload name, rate, and p50 and p99 in milliseconds.
 fn load(line: &str) -> Option<(String, [f64; 3])> {
     let load = line.split_once(" in flight ")?.0.split_whitespace().collect::<Vec<_>>().join(" ");
     let [rate, p50, p99] = [" in flight ", "p50", "p99"].map(|words| number_after(line, words));
@@ -93,7 +94,7 @@ fn number_after(line: &str, words: &str) -> Option<f64> {
     rest.split(|c: char| !c.is_ascii_digit() && c != '.').next()?.parse().ok()
 }
 
-pub fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures.get(figures.len() / 2).copied().unwrap_or(f64::NAN)
+pub fn median(mut results: Vec<f64>) -> f64 {
+    results.sort_by(f64::total_cmp);
+    results.get(results.len() / 2).copied().unwrap_or(f64::NAN)
 }

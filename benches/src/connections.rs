@@ -1,4 +1,4 @@
-//! Many clients that start at once, each with its connection: with one ticket for all, and with a ticket each.
+//! Many clients connecting concurrently, with a shared ticket and with one ticket each.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,11 @@ use crate::load;
 
 const CLIENTS: usize = 256;
 
-/// Measures both ways in turns.
+/// Measures both cases in alternating runs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     println!("\n{CLIENTS} clients start at once: {}", load::THREE_NODES);
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     cluster.run(&["access", "role", "writer", "write:key-*"])?;
     let add =
         |number| cluster.run(&["access", "add", &format!("client{number}"), "--role", "writer"]);

@@ -1,10 +1,10 @@
-//! CPU time from Linux's `/proc`: by thread, to the nanosecond, and of a whole process in ticks of 10 ms.
+//! CPU time from Linux's `/proc`: per thread in nanoseconds, and per process in 10 ms ticks.
 
 use std::fs;
 use std::path::Path;
 
-/// Returns the names of a process's threads, and the seconds of CPU time that each has used. `process` is a number or
-/// `self`.
+/// Returns the names of a process's threads, and the seconds of CPU time that each has used.
+/// `process` is a number or `self`.
 pub fn threads(process: &str) -> Vec<(String, f64)> {
     let Ok(tasks) = fs::read_dir(format!("/proc/{process}/task")) else { return vec![] };
     tasks.filter_map(|task| thread(&task.ok()?.path())).collect()
@@ -26,7 +26,7 @@ pub fn stat(path: &str) -> Option<(String, f64)> {
     Some((name.to_string(), ticks / 100.0))
 }
 
-/// Returns the number of cores, the model of the processor and the version of the kernel.
+/// Returns the core count, processor model and kernel version.
 pub fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -35,8 +35,8 @@ pub fn machine() -> String {
     format!("{cores} cores, {}, Linux {}", model.map_or("", |(_, model)| model), kernel.trim())
 }
 
-/// Returns the ticks of all cores since the machine started: those that a hypervisor gave to other machines, and all
-/// (proc_stat(5), the eighth number of `cpu` and the first eight).
+/// Returns the stolen and total ticks across all cores since boot (proc_stat(5): the eighth field
+/// of `cpu`, and the sum of the first eight).
 pub fn stolen_and_all_ticks() -> (u64, u64) {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = text.split_whitespace().skip(1).take(8).filter_map(|ticks| ticks.parse().ok());

@@ -9,22 +9,23 @@ use crate::cluster::Cluster;
 use crate::compare::median;
 use crate::failure::Failure;
 use crate::load;
-use crate::paced::PacedWrites;
+use crate::throttled::ThrottledWrites;
 
 const RATE: u64 = 2_000;
 const TURNS: usize = 3;
 
-/// A slow follower stands for this time, and then runs for a ninth of it: to its leader it looks like one with a slow disk.
+/// A slow follower stalls for this long, then runs for 1/9 as long. To the leader, this looks like
+/// a slow disk.
 const STALL: Duration = Duration::from_millis(45);
 
-/// The time in which a follower catches up.
+/// Time allowed for a follower to catch up.
 const REST: Duration = Duration::from_secs(4);
 
-/// Measures each state of the follower in turns.
+/// Measures each follower state in alternating runs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     println!("\n{RATE} puts a second, {}", load::THREE_NODES);
-    let folder = tempfile::tempdir_in("target")?;
-    let mut cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let mut cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.warm_clients(1))?.remove(0);
     let mut all = ["healthy", "slow", "stopped", "dead"].map(|state| (state, vec![]));
@@ -34,7 +35,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
             let follower = runtime.block_on(cluster.leader(&client))? % 3 + 1;
             let process =
                 Pid::from_raw(cluster.process(follower)?.try_into()?).ok_or("no process")?;
-            let writes = PacedWrites::start(&runtime, &client, RATE);
+            let writes = ThrottledWrites::start(&runtime, &client, RATE);
             let end = Instant::now() + time;
             match *state {
                 "slow" => slow_down(process, end)?,

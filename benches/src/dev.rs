@@ -1,4 +1,4 @@
-//! `aspen dev --nodes 3` as a process of its own, so that its memory is its own too.
+//! Runs `aspen dev --nodes 3` in a separate process to isolate its memory usage.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -7,39 +7,39 @@ use std::time::{Duration, Instant};
 
 use crate::failure::Failure;
 
-/// The time that a cluster may take to stop.
+/// Cluster shutdown timeout.
 const STOP_WAIT: Duration = Duration::from_secs(60);
 
-/// A development cluster; killed however this ends.
+/// A development cluster, killed on drop.
 pub struct Dev {
     child: Child,
-    folder: PathBuf,
-    /// The time until the cluster answered.
+    directory: PathBuf,
+    /// Time until the cluster first responded.
     pub ready: Duration,
 }
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // Ended already: then there is nothing to kill.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The program in the same folder as this one.
+/// Returns the path of the `aspen` binary next to this one.
 pub fn aspen() -> Result<PathBuf, Failure> {
     Ok(std::env::current_exe()?.with_file_name("aspen"))
 }
 
 impl Dev {
-    /// Starts three nodes with this many shards in `folder`, or the nodes that the folder already has.
-    pub fn start(folder: &Path, shards: u16) -> Result<Dev, Failure> {
+    /// Starts three nodes with `shards` shards in `directory`, or restarts the nodes already there.
+    pub fn start(directory: &Path, shards: u16) -> Result<Dev, Failure> {
         let mut command = Command::new(aspen()?);
-        command.arg("dev").arg(folder).args(["--nodes", "3", "--shards", &shards.to_string()]);
+        command.arg("dev").arg(directory).args(["--nodes", "3", "--shards", &shards.to_string()]);
         command.stdout(Stdio::piped());
         let start = Instant::now();
-        let (child, folder) = (command.spawn()?, folder.to_path_buf());
-        let mut dev = Dev { child, folder, ready: Duration::ZERO };
+        let (child, directory) = (command.spawn()?, directory.to_path_buf());
+        let mut dev = Dev { child, directory, ready: Duration::ZERO };
         let output = dev.child.stdout.take().ok_or("no output")?;
         let mut line = String::new();
         BufReader::new(output).read_line(&mut line)?;
@@ -54,9 +54,9 @@ impl Dev {
         self.child.id()
     }
 
-    /// The text of its ticket.
+    /// Returns the cluster's ticket.
     pub fn ticket(&self) -> Result<String, Failure> {
-        Ok(std::fs::read_to_string(self.folder.join("ticket"))?)
+        Ok(std::fs::read_to_string(self.directory.join("ticket"))?)
     }
 
     /// Stops it gracefully.
@@ -73,7 +73,7 @@ impl Dev {
     }
 }
 
-/// A figure of a process in `/proc`, such as `VmRSS` or `VmHWM`, in megabytes; none once it is gone.
+/// Reads a process metric such as `VmRSS` or `VmHWM` from `/proc`, in megabytes; `None` after exit.
 pub fn megabytes(id: u32, what: &str) -> Option<f64> {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(what)?.strip_prefix(':'))?;

@@ -1,4 +1,4 @@
-//! The room that a node takes on the disk while large values replace each other, and after.
+//! A node's disk usage during and after repeated overwrites of large values.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load;
-use crate::paced::PacedWrites;
+use crate::throttled::ThrottledWrites;
 
-/// Writes of the largest value, over a few keys: 10 MiB live.
+/// Number of maximum-size writes, spread over a few keys (10 MiB of live data).
 const WRITES: u64 = 3_000;
 const KEYS: u64 = 10;
 const VALUE_BYTES: usize = 1 << 20;
@@ -23,32 +23,33 @@ const SHARDS: u16 = 8;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The time after the last answer in which the nodes still apply and flush the large writes.
+/// Time for the nodes to apply and flush the large writes after the last response.
 const TAIL: Duration = Duration::from_secs(5);
 
-/// The first seconds of a cluster are not its usual ones.
+/// A cluster's first seconds are not representative.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-/// The room has come back when a node takes no more than this: its logs may keep most of it.
+/// Space counts as reclaimed once a node's usage falls to this size, most of which may be logs.
 const BYTES_AT_REST: u64 = 400 << 20;
 
-/// The longest wait for that.
+/// Timeout for space reclamation.
 const RETURN_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Measures the room, and what `rate` small writes a second feel of its return.
+/// Measures disk usage and the impact of reclamation on `rate` small writes per second.
 pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
-        "\n{WRITES} writes of 1 MiB over {KEYS} keys, three nodes with {SHARDS} shards, the disk of one node"
+        "\n{WRITES} writes of 1 MiB over {KEYS} keys, three nodes with {SHARDS} shards, the disk \
+         of one node"
     );
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, SHARDS)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, SHARDS)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     std::thread::sleep(WARM_UP);
-    let small = PacedWrites::start(&runtime, &client, rate);
+    let small = ThrottledWrites::start(&runtime, &client, rate);
     std::thread::sleep(time);
     small.finish(&runtime)?.print_with_calm("small writes before");
-    let node = folder.path().join("node-1");
+    let node = directory.path().join("node-1");
     let (stop, looks) = (Arc::new(AtomicBool::new(false)), stop_and_looks(&node));
     let stops = stop.clone();
     let looks = std::thread::spawn(move || looks(&stops));
@@ -58,13 +59,14 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     stop.store(true, Ordering::Relaxed);
     let mut sizes = looks.join().map_err(|_| "the looks at the disk failed")?;
     sizes.sort_unstable();
-    let small = PacedWrites::start(&runtime, &client, rate);
+    let small = ThrottledWrites::start(&runtime, &client, rate);
     std::thread::sleep(TAIL);
     small.finish(&runtime)?.print_with_calm("small writes right after the large");
     let after_tail = bytes(&node);
-    // Most of the states is their change log: without it every kind of file has room to give back.
+    // The change log dominates the state; disabling it leaves space to reclaim in every kind of
+    // file.
     cluster.run(&["retention", "--time", "0"])?;
-    let small = PacedWrites::start(&runtime, &client, rate);
+    let small = ThrottledWrites::start(&runtime, &client, rate);
     let begun = Instant::now();
     while bytes(&node) > BYTES_AT_REST && begun.elapsed() < RETURN_TIME_MAX {
         std::thread::sleep(10 * LOOK_EVERY);
@@ -74,16 +76,17 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!("longest write of each second, ms: {:?}", delays.longest_by_second());
     delays.print_with_calm("small writes while room comes back");
     println!(
-        "while writing: half of the time at most {} MiB, never more than {} MiB; then {} MiB, and {} s later {} MiB",
+        "while writing: half of the time at most {} MiB, never more than {} MiB; then {} MiB, and \
+         {} s later {} MiB",
         mebibytes(sizes.get(sizes.len() / 2)),
         mebibytes(sizes.last()),
         mebibytes(Some(&after_tail)),
         return_time.as_secs(),
         mebibytes(Some(&bytes(&node))),
     );
-    // The other nodes end their work.
+    // Wait for the other nodes to finish.
     std::thread::sleep(WARM_UP);
-    let small = PacedWrites::start(&runtime, &client, rate);
+    let small = ThrottledWrites::start(&runtime, &client, rate);
     std::thread::sleep(time);
     small.finish(&runtime)?.print_with_calm("small writes after");
     runtime.block_on(client.close());
@@ -100,23 +103,23 @@ async fn write(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the sizes of a folder until it shall stop.
-fn stop_and_looks(folder: &Path) -> impl FnOnce(&AtomicBool) -> Vec<u64> + Send + use<> {
-    let folder = folder.to_path_buf();
+/// Returns a closure that samples a directory's size until stopped.
+fn stop_and_looks(directory: &Path) -> impl FnOnce(&AtomicBool) -> Vec<u64> + Send + use<> {
+    let directory = directory.to_path_buf();
     move |stop| {
         let mut sizes = vec![];
         while !stop.load(Ordering::Relaxed) {
-            sizes.push(bytes(&folder));
+            sizes.push(bytes(&directory));
             std::thread::sleep(LOOK_EVERY);
         }
         sizes
     }
 }
 
-/// Returns the bytes that the files of a folder take on the disk. Files come and go meanwhile.
-pub fn bytes(folder: &Path) -> u64 {
+/// Returns a directory's disk usage in bytes. Tolerates concurrent file creation and deletion.
+pub fn bytes(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
+    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
     let of = |entry: std::fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => bytes(&entry.path()),
         Ok(found) => found.blocks() * 512,

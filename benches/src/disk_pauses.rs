@@ -1,8 +1,9 @@
-//! Pauses of a disk that has little to do.
+//! Detects stalls on a mostly idle disk.
 //!
-//! A virtual machine's disk can stand still for 50 ms, several times in a row, while its host takes freed memory back, such as the cache of a deleted
-//! file. A pause that ends with many bytes moved is not counted: a program has caused it.
-//! Source of the numbers: "Block layer statistics in /sys/block/DEV/stat" of Linux's manual.
+//! A virtual machine's disk can stall for 50 ms, several times in a row, while the host reclaims
+//! freed memory such as a deleted file's cache. Stalls that end with a large transfer are ignored
+//! because an application caused them. Source: "Block layer statistics in /sys/block/DEV/stat" in
+//! the Linux documentation.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 const PAUSE_MIN: Duration = Duration::from_millis(30);
 
-/// The time before and after a pause in which a write that is due still feels it.
+/// Writes scheduled within this time of a pause count as affected.
 const FELT: Duration = Duration::from_millis(100);
 
 /// Bytes that a disk reads, writes or frees in much less than [`PAUSE_MIN`].
@@ -26,11 +27,12 @@ const FEW_BYTES: u64 = 8 << 20;
 struct Counters {
     /// Read, written and freed.
     bytes: u64,
-    /// Requests that are not answered yet.
+    /// Outstanding requests.
     waiting: u64,
 }
 
-/// Returns the seconds from `begun` on in which the disk of the working folder paused, until `stop`.
+/// Runs until `stop` and returns the seconds since `begun` in which the working directory's disk
+/// stalled.
 pub fn seconds(begun: Instant, stop: &AtomicBool) -> BTreeSet<u64> {
     let mut seconds = BTreeSet::new();
     let Some(mut last) = counters() else { return seconds };

@@ -1,4 +1,4 @@
-//! The cost of a million keys with a time to live: memory, and how fast they leave when all are due at once.
+//! Memory usage of a million keys with a TTL, and the deletion rate when all expire together.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ use crate::dev::{Dev, megabytes};
 use crate::failure::Failure;
 use crate::load;
 
-/// As many as a shard may have.
+/// The per-shard limit.
 const KEYS: u64 = 1_000_000;
 const KEYS_PER_WRITE: u64 = 500;
 const AT_ONCE: usize = 8;
 
-/// The time from the first write until every key is due: more than all writes take.
+/// Time from the first write until all keys expire; longer than loading takes.
 const DUE_AFTER: Duration = Duration::from_secs(120);
 
 /// Measures both with three nodes and one shard.
@@ -24,18 +24,18 @@ pub fn measure() -> Result<(), Failure> {
     let (without, _) = fill_and_wait(false)?;
     let (with, gone) = fill_and_wait(true)?;
     println!(
-        "memory of a node: {without:.0} MB, and {:.0} MB more with times to live; all due at once leave \
-         at {:.0} a second",
+        "memory of a node: {without:.0} MB, and {:.0} MB more with times to live; all due at once \
+         leave at {:.0} a second",
         with - without,
         KEYS as f64 / gone.as_secs_f64(),
     );
     Ok(())
 }
 
-/// Returns the megabytes of one of the three nodes with all keys, and the time that they took to leave.
+/// Returns the megabytes used per node with all keys loaded, and the time taken to expire them.
 fn fill_and_wait(expires: bool) -> Result<(f64, Duration), Failure> {
-    let folder = tempfile::tempdir_in("target")?;
-    let dev = Dev::start(folder.path(), 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let dev = Dev::start(directory.path(), 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(Client::connect(&dev.ticket()?))?;
     let due = Instant::now() + DUE_AFTER;

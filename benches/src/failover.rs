@@ -1,4 +1,4 @@
-//! The time without service after a leader is killed, as 64 clients see it.
+//! Downtime after a leader is killed, as observed by 64 clients.
 
 use std::time::{Duration, Instant};
 
@@ -10,23 +10,23 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load;
 
-/// Leaders that are killed, one after the other.
+/// Number of leaders killed in sequence.
 const KILLS: usize = 7;
 
 const CLIENTS: usize = 64;
 
-/// The time before a kill, and after: longer than an election.
+/// Pause before and after each kill; longer than an election.
 const REST: Duration = Duration::from_secs(5);
 
-/// The answers to one client: when each came, and how many requests failed.
+/// One client's response timestamps and failed request count.
 type Answers = (Vec<Instant>, u64);
 
-/// Kills leaders, with one shard and with many: the killed node leads its share of them.
+/// Measures failover with one shard and with many, of which the killed node leads its share.
 pub fn measure() -> Result<(), Failure> {
     println!("\nkill -9 of the leader under {CLIENTS} clients that put, {}", load::THREE_NODES);
     for shards in [1, 256] {
-        let folder = tempfile::tempdir_in("target")?;
-        let mut cluster = Cluster::start(folder.path(), 3, shards)?;
+        let directory = tempfile::tempdir_in("target")?;
+        let mut cluster = Cluster::start(directory.path(), 3, shards)?;
         let runtime = load::client_runtime()?;
         let client = runtime.block_on(cluster.client())?;
         let (mut silent, mut waited, mut failed) = (vec![], vec![], 0);
@@ -52,8 +52,8 @@ pub fn measure() -> Result<(), Failure> {
             format!("{:.2} s (at most {:.2})", seconds(gaps[KILLS / 2]), seconds(gaps[KILLS - 1]))
         });
         println!(
-            "{shards:>3} shards, median of {KILLS} kills: no client has an answer for {silent}, one client \
-             for {waited}; {failed} requests failed"
+            "{shards:>3} shards, median of {KILLS} kills: no client has an answer for {silent}, \
+             one client for {waited}; {failed} requests failed"
         );
         runtime.block_on(client.close());
         cluster.stop()?;
@@ -61,14 +61,14 @@ pub fn measure() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the longest time between two answers of which the later came after `killed`.
+/// Returns the longest gap between responses that ends after `killed`.
 fn longest_gap(mut answers: Vec<Instant>, killed: Instant) -> Duration {
     answers.sort();
     let gaps = answers.windows(2).filter(|pair| pair[1] > killed);
     gaps.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// Lets each client write a key of its own until `end`.
+/// Has each client write its own key until `end`.
 async fn write(client: Client, end: Instant) -> Vec<Answers> {
     let mut tasks = JoinSet::new();
     for number in 0..CLIENTS {

@@ -1,4 +1,4 @@
-//! The failure of a benchmark: any error ends the program with its text.
+//! Benchmark errors. Any error is printed and terminates the process.
 
 /// Anything that stops a benchmark.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -1,7 +1,7 @@
-//! The life of functions: the time from upload to call, the cost of a thousand functions, and
-//! the effect of a client with bad ones on another client.
+//! Function lifecycle: upload-to-call latency, the cost of 1,000 functions, and the impact of an
+//! abusive client on another client.
 //!
-//! Three nodes in one process of their own and the clients in this one, all on this machine.
+//! The three nodes share one child process; the clients run in this process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,26 +13,26 @@ use tokio_real as tokio;
 
 use crate::dev::{Dev, megabytes};
 use crate::failure::Failure;
-use crate::load::{self, Done, LoadFigures};
+use crate::load::{self, Done, LoadResults};
 
-/// Functions of the component that is uploaded: with them it has about 100 KiB.
+/// Number of functions in the uploaded component, which brings it to about 100 KiB.
 const BODIES: usize = 400;
 
 /// Uploads that are measured.
 const UPLOADS: u64 = 7;
 
-/// Components of the crowd: as many as there may be, but for those of the other measurements.
+/// Number of bulk components: the limit, minus those needed by the other measurements.
 const CROWD: usize = 990;
 
-/// Loops that the bad client has under way, on all shards, in addition to an upload.
+/// Infinite loops the abusive client keeps in flight across all shards, in addition to an upload.
 const BAD_CALLS: usize = 16;
 
 /// Uploads, a thousand functions, and a bad client.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nfunctions (three nodes in a process of their own, durable)");
     let runtime = load::client_runtime()?;
-    let folder = tempfile::tempdir_in("target")?;
-    let dev = Dev::start(folder.path(), 8)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let dev = Dev::start(directory.path(), 8)?;
     runtime.block_on(async {
         let client = Client::connect(&dev.ticket()?).await?;
         uploads(&client).await?;
@@ -43,8 +43,8 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         Ok::<_, Failure>(())
     })?;
     dev.stop()?;
-    let folder = tempfile::tempdir_in("target")?;
-    let dev = Dev::start(folder.path(), 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let dev = Dev::start(directory.path(), 1)?;
     runtime.block_on(async {
         let client = Client::connect(&dev.ticket()?).await?;
         crowd(&client, &dev, bank, time).await?;
@@ -54,7 +54,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     dev.stop()
 }
 
-/// A component of about 100 KiB that does not compute the same as any other number's.
+/// Builds a component of about 100 KiB whose code is unique to `number`.
 fn large(number: u64) -> Result<Vec<u8>, Failure> {
     let step = |n: usize| {
         let constant = (number << 20) + n as u64;
@@ -77,7 +77,7 @@ fn large(number: u64) -> Result<Vec<u8>, Failure> {
     Ok(wat::parse_str(text)?)
 }
 
-/// From the upload until a call was answered by the leader of every shard, so by every node.
+/// Measures the time from upload until every shard leader, and thus every node, has served a call.
 async fn uploads(client: &Client) -> Result<(), Failure> {
     let mut times = vec![];
     let mut bytes = 0;
@@ -95,7 +95,8 @@ async fn uploads(client: &Client) -> Result<(), Failure> {
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     let [median, slowest] = [times[times.len() / 2], times[times.len() - 1]].map(ms);
     println!(
-        "  {} kB uploaded and called 64 times on 8 shards of 3 nodes: median {median:.0} ms, slowest {slowest:.0} ms",
+        "  {} kB uploaded and called 64 times on 8 shards of 3 nodes: median {median:.0} ms, \
+         slowest {slowest:.0} ms",
         bytes / 1000
     );
     Ok(())
@@ -110,7 +111,7 @@ fn transfer(client: Client, n: u64) -> Done {
     })
 }
 
-/// The bank, with two accounts of each of a thousand tags.
+/// Sets up the bank with two accounts for each of 1,000 tags.
 async fn open_bank(client: &Client, bank: &[u8]) -> Result<(), Failure> {
     client.upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();
@@ -128,12 +129,12 @@ async fn open_bank(client: &Client, bank: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Calls endless loops, or uploads slow-to-compile components, without pause. Returns the numbers of loops
-/// and uploads.
+/// Calls endless loops, or uploads slow-to-compile components, without pause. Returns the numbers
+/// of loops and uploads.
 async fn be_bad(client: Client, n: usize, stop: Arc<AtomicBool>) -> (u64, u64) {
     let (mut loops, mut uploads) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
-        // It gets errors, and goes on.
+        // Errors are expected and ignored.
         if n == 0 {
             uploads += 1;
             if let Ok(component) = large(1_000 + uploads) {
@@ -179,7 +180,8 @@ async fn bad_client(
         load::print("transfers on 8 shards, alone", clients, "", &alone);
         load::print("  beside a bad client", clients, "", &beside);
         println!(
-            "  {share:.2} of the rate, while {loops} loops ran and {uploads} uploads of {} kB were tried",
+            "  {share:.2} of the rate, while {loops} loops ran and {uploads} uploads of {} kB were \
+             tried",
             large(0)?.len() / 1000
         );
     }
@@ -190,11 +192,11 @@ async fn bad_client(
 async fn crowd(client: &Client, dev: &Dev, bank: &[u8], time: Duration) -> Result<(), Failure> {
     open_bank(client, bank).await?;
     let rate = async || load::run(client, transfer, 64, time).await;
-    let _warm: LoadFigures = rate().await?;
+    let _warm: LoadResults = rate().await?;
     let (few, before) = (rate().await?, megabytes(dev.id(), "VmRSS").ok_or("no VmRSS")?);
     let begun = Instant::now();
     for n in 0..CROWD {
-        // The bank with another hash: a custom section of four bytes at its end.
+        // Append a four-byte custom section to give the bank a different hash.
         let mut component = bank.to_vec();
         component.extend([0, 6, 1, b'n']);
         component.extend((n as u32).to_le_bytes());
@@ -206,7 +208,8 @@ async fn crowd(client: &Client, dev: &Dev, bank: &[u8], time: Duration) -> Resul
     }
     let (many, after) = (rate().await?, megabytes(dev.id(), "VmRSS").ok_or("no VmRSS")?);
     println!(
-        "  {CROWD} more functions of {} kB, uploaded in {each:.0} ms each and called: {:.0} MB more on each node, calls at {:.2} of the rate",
+        "  {CROWD} more functions of {} kB, uploaded in {each:.0} ms each and called: {:.0} MB \
+         more on each node, calls at {:.2} of the rate",
         bank.len() / 1000,
         (after - before) / 3.0,
         many.rate / few.rate,

@@ -1,4 +1,4 @@
-//! The cost of a cluster without requests: `aspen dev --nodes 3` as a process of its own.
+//! Resource usage of an idle cluster, with `aspen dev --nodes 3` in a separate process.
 
 use std::time::Duration;
 
@@ -8,19 +8,18 @@ use crate::failure::Failure;
 
 const WATCH: Duration = Duration::from_secs(30);
 
-/// Rest before the watch, and more for each shard.
+/// Settling time before measurement; each shard adds more.
 const SETTLE: Duration = Duration::from_secs(5);
 const SETTLE_SHARD: Duration = Duration::from_millis(200);
 
-/// Measures memory and CPU time of an idle development cluster with this many shards: of its one
-/// process, that is of its three nodes together.
+/// Measures the memory and CPU time of an idle development cluster, summed over its three nodes.
 pub fn measure(shards: u16) -> Result<(), Failure> {
     let watch = WATCH.as_secs();
     println!("\nidle `aspen dev --nodes 3 --shards {shards}`, watched for {watch} s");
-    let folder = tempfile::tempdir_in("target")?;
-    let dev = Dev::start(folder.path(), shards)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let dev = Dev::start(directory.path(), shards)?;
     let ready = dev.ready.as_secs_f64();
-    // Until leads are spread and digests compared.
+    // Wait until leaders are balanced and digests compared.
     std::thread::sleep(SETTLE + SETTLE_SHARD * u32::from(shards));
     let id = dev.id();
     let seconds = || cpu::stat(&format!("/proc/{id}/stat")).map_or(0.0, |(_, seconds)| seconds);

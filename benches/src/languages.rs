@@ -1,6 +1,7 @@
 //! The costs of the same function in other languages: size, compilation, time and fuel of a call.
 //!
-//! Leaves out languages whose toolchain `make language-toolchains` has not installed, and says so.
+//! Languages whose toolchain is not installed (`make language-toolchains`) are reported and
+//! skipped.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use crate::failure::Failure;
 use crate::{call, dev};
 
-/// Calls in a round of a large component: a call takes about a hundred times as long.
+/// Calls per round for a large component, whose calls are about 100 times slower.
 const LARGE_CALLS: u64 = 200;
 
 /// The examples in other languages, and the installed parts of their toolchain.
@@ -29,15 +30,15 @@ pub fn measure(rust: &[u8]) -> Result<(), Failure> {
     println!("\na function in other languages (state in memory, one thread)");
     show("Rust", rust)?;
     for (language, example, toolchain) in EXAMPLES {
-        let folder = Path::new(example);
-        if !folder.join(toolchain).exists() {
+        let directory = Path::new(example);
+        if !directory.join(toolchain).exists() {
             println!("  {language}: left out, see `make language-toolchains`");
             continue;
         }
         let temporary = tempfile::tempdir()?;
         let output = temporary.path().join("bank.wasm");
         let mut build = Command::new("sh");
-        build.arg(folder.join("build.sh")).arg(&output).env("ASPEN", dev::aspen()?);
+        build.arg(directory.join("build.sh")).arg(&output).env("ASPEN", dev::aspen()?);
         let status = build.status()?;
         if !status.success() {
             return Err(format!("{example}/build.sh ended with {status}").into());
@@ -58,8 +59,8 @@ fn show(language: &str, component: &[u8]) -> Result<(), Failure> {
     let ([empty, transfer], [empty_fuel, fuel]) = call::cost(component.to_vec(), calls)?;
     let us = |time: Duration| time.as_secs_f64() * 1e6;
     println!(
-        "  {language:<11} {:>6} kB, compiled in {compiled:>5.2} s, empty call {:>7.1} us and {empty_fuel} fuel, \
-         two-key transfer {:>7.1} us and {fuel} fuel",
+        "  {language:<11} {:>6} kB, compiled in {compiled:>5.2} s, empty call {:>7.1} us and \
+         {empty_fuel} fuel, two-key transfer {:>7.1} us and {fuel} fuel",
         component.len() / 1000,
         us(empty),
         us(transfer),

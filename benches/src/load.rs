@@ -1,4 +1,4 @@
-//! Closed loops: a number of clients, each of which asks again as soon as its answer arrives.
+//! Closed-loop workloads: each client sends its next request as soon as it receives a response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,15 +14,16 @@ use tokio_real as tokio;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
-/// The site of every measurement with three nodes.
-pub const THREE_NODES: &str = "three nodes and the client, each a process on this machine (fsync on a majority before each answer)";
+/// Describes the setup of every three-node measurement.
+pub const THREE_NODES: &str = "three nodes and the client, each a process on this machine (fsync \
+    on a majority before each answer)";
 
 /// Accounts that transfers move money between.
 const ACCOUNTS: u64 = 10_000;
 
 pub type Done = std::pin::Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
 
-/// A load: the request of one client, given a number that no other request has.
+/// A workload: issues one request, given a client and a unique request number.
 pub type Work = fn(Client, u64) -> Done;
 
 pub fn put(client: Client, n: u64) -> Done {
@@ -41,7 +42,7 @@ pub fn get(client: Client, n: u64) -> Done {
     })
 }
 
-/// A conflict is an answer too, and rare here.
+/// Conflicts are rare here and count as responses.
 pub fn get_then_transaction(client: Client, n: u64) -> Done {
     Box::pin(async move {
         let key = format!("key-{:012}", spread(n) % 100_000);
@@ -65,7 +66,7 @@ fn account(n: u64) -> String {
     format!("{n:08}")
 }
 
-/// SplitMix64 (Steele, Lea and Flood, 2014): a number from a counter, the same in every run.
+/// SplitMix64 (Steele, Lea and Flood, 2014): maps a counter to a reproducible random number.
 pub fn spread(n: u64) -> u64 {
     let mut z = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -73,30 +74,30 @@ pub fn spread(n: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The figures of a load.
-pub struct LoadFigures {
+/// The results of a workload.
+pub struct LoadResults {
     pub rate: f64,
     pub p50: Duration,
     p99: Duration,
     pub count: u64,
 }
 
-/// Runs `work` with this many in flight over one connection for a time.
+/// Runs `work` over one connection with the given concurrency and duration.
 pub async fn run(
     client: &Client,
     work: Work,
     clients: usize,
     time: Duration,
-) -> Result<LoadFigures, Failure> {
+) -> Result<LoadResults, Failure> {
     run_each(vec![client.clone(); clients], work, time).await
 }
 
-/// Runs `work` with each client for a time.
+/// Runs `work` on each client for the given duration.
 pub async fn run_each(
     clients: Vec<Client>,
     work: Work,
     time: Duration,
-) -> Result<LoadFigures, Failure> {
+) -> Result<LoadResults, Failure> {
     let counter = Arc::new(AtomicU64::new(1));
     let start = Instant::now();
     let mut tasks = JoinSet::new();
@@ -120,11 +121,11 @@ pub async fn run_each(
     all.sort();
     let at = |part: usize| all.get(all.len() * part / 100).copied().unwrap_or_default();
     let (count, rate) = (all.len() as u64, all.len() as f64 / elapsed);
-    Ok(LoadFigures { rate, p50: at(50), p99: at(99), count })
+    Ok(LoadResults { rate, p50: at(50), p99: at(99), count })
 }
 
 /// Prints a line.
-pub fn print(what: &str, clients: usize, how: &str, measured: &LoadFigures) {
+pub fn print(what: &str, clients: usize, how: &str, measured: &LoadResults) {
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     println!(
         "{what:<34} {clients:>4} in flight  {:>8.0}/s  p50 {:>7.2} ms  p99 {:>7.2} ms  {how}",
@@ -151,18 +152,18 @@ pub async fn open_accounts(client: &Client, bank: &[u8]) -> Result<(), Failure> 
     Ok(())
 }
 
-/// A runtime for clients alone, so that their CPU time can be told apart.
+/// Creates a dedicated client runtime so that client CPU time can be measured separately.
 pub fn client_runtime() -> Result<Runtime, Failure> {
     Ok(Builder::new_multi_thread().worker_threads(1).thread_name("client").enable_all().build()?)
 }
 
-/// One embedded node: calls, many in flight, durable.
+/// Measures concurrent durable calls on one embedded node.
 pub fn embedded(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\none embedded node (fsync before each answer)");
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let folder = tempfile::tempdir_in("target")?;
+    let directory = tempfile::tempdir_in("target")?;
     runtime.block_on(async {
-        let store = aspen_node::open(folder.path()).await?;
+        let store = aspen_node::open(directory.path()).await?;
         let client = store.client();
         open_accounts(&client, bank).await?;
         for (what, work) in [("call of a two-key transfer", transfer as Work), ("put", put)] {
@@ -176,11 +177,11 @@ pub fn embedded(bank: &[u8], time: Duration) -> Result<(), Failure> {
     })
 }
 
-/// Three nodes as processes on this machine: puts, gets and calls, and where the CPU time goes.
+/// Measures puts, gets and calls on three local node processes, with a CPU time breakdown.
 pub fn three_nodes(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\n{THREE_NODES}");
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     runtime.block_on(open_accounts(&client, bank))?;

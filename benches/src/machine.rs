@@ -1,5 +1,4 @@
-//! The speed of this machine without Aspen: so that a difference between two machines can be told from a
-//! difference between two builds.
+//! Baseline machine speed, used to distinguish hardware differences from build differences.
 
 use std::fs::File;
 use std::io::Write;
@@ -10,16 +9,16 @@ use std::time::{Duration, Instant};
 use crate::cpu;
 use crate::failure::Failure;
 
-/// Each is timed so often; the median counts.
+/// Samples per measurement; the median is reported.
 const ROUNDS: usize = 2_001;
 
-/// A packet as a small request makes it.
+/// A packet the size of a small request.
 const PACKET: [u8; 100] = [7; 100];
 
-/// A write as a small commit makes it.
+/// A write the size of a small commit.
 const BLOCK: [u8; 4096] = [7; 4096];
 
-/// Prints the machine, and the times of the steps that a durable request waits for.
+/// Prints a description of the machine and the latency of each step a durable request waits for.
 pub fn measure() -> Result<(), Failure> {
     let (round_trip, sync) = (round_trip()?, sync()?);
     println!("machine   {}", cpu::machine());
@@ -31,12 +30,12 @@ pub fn measure() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Two system calls and a thread that wakes up, twice.
+/// Each direction costs two system calls and a thread wakeup.
 fn round_trip() -> Result<Duration, Failure> {
     let (here, there) = (UdpSocket::bind("127.0.0.1:0")?, UdpSocket::bind("127.0.0.1:0")?);
     here.connect(there.local_addr()?)?;
     there.connect(here.local_addr()?)?;
-    // Loopback loses nothing that fits its buffer; should it, this ends.
+    // Loopback should not drop packets that fit its buffer; time out if it does.
     for socket in [&here, &there] {
         socket.set_read_timeout(Some(Duration::from_secs(10)))?;
     }
@@ -58,10 +57,10 @@ fn round_trip() -> Result<Duration, Failure> {
     Ok(median)
 }
 
-/// In the folder for temporary files, where the nodes of the other measurements are too.
+/// Measures fsync in the temporary directory, which the other benchmarks also use.
 fn sync() -> Result<Duration, Failure> {
-    let folder = tempfile::tempdir()?;
-    let mut file = File::create(folder.path().join("synced"))?;
+    let directory = tempfile::tempdir()?;
+    let mut file = File::create(directory.path().join("synced"))?;
     median(|| {
         file.write_all(&BLOCK)?;
         file.sync_data()?;

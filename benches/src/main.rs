@@ -1,8 +1,8 @@
-//! Every figure of `docs/performance.md`, measured: `make bench`.
+//! The benchmarks behind `docs/performance.md`. Run them with `make bench`.
 //!
-//! Each line says what was asked for, how many were in flight, on how many nodes, and whether the
-//! answer waited for the disk. All of it runs on this machine, clients included, so the figures are
-//! those of the whole: compare them as ratios, in one run. Nothing here is a test.
+//! Each output line gives the operation, concurrency, node count and durability. Nodes and clients
+//! share this machine, so results reflect their combined cost; compare ratios within a single run.
+//! These are not tests.
 
 mod access;
 mod attack_guests;
@@ -30,14 +30,14 @@ mod load;
 mod machine;
 mod moving;
 mod open_loop;
-mod paced;
+mod throttled;
 mod peers;
 mod plot;
 mod redis;
 mod scale;
 mod scan;
 mod shards;
-mod strangers;
+mod outsiders;
 mod table_plots;
 mod tenants;
 mod timeline;
@@ -58,86 +58,86 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Measures Aspen on this machine.
 #[derive(Debug, Parser)]
 struct Options {
-    /// Seconds that each load runs.
+    /// Duration of each workload in seconds.
     #[arg(long, default_value_t = 8)]
     seconds: u64,
-    /// Numbers of shards of the idle cluster [default: 1,8,256]
+    /// Shard counts for the idle cluster [default: 1,8,256]
     #[arg(long, value_delimiter = ',')]
     shards: Option<Vec<u16>>,
-    /// Writes per second while a shard moves [default: 5000] and while room comes back [default: 1000]. A rate above the
-    /// machine's measures only the machine.
+    /// Writes per second during a shard move [default: 5000] and space reclamation [default: 1000].
+    /// Keep this within the machine's capacity.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// Compare with the `aspen-bench` of another build: both run in turns, three times each.
+    /// Compare with another build's `aspen-bench`, in three alternating runs each.
     #[arg(long, value_name = "PROGRAM")]
     base: Option<PathBuf>,
-    /// Only these.
+    /// Run only these benchmarks.
     #[arg(value_enum)]
     only: Vec<Part>,
 }
 
-/// A group of figures.
+/// A group of benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// The cost of one call in apply.
+    /// The cost of applying one call.
     Call,
-    /// The same function in Rust, JavaScript and Python, as far as their toolchains are installed.
+    /// The same function in Rust, JavaScript and Python, if their toolchains are installed.
     Languages,
     /// Puts, gets and calls on three nodes, and where their CPU time goes.
     Cluster,
     /// Calls on one embedded node, and with two shards.
     Embedded,
-    /// Puts and calls from Python and Node.js, beside the client in Rust.
+    /// Puts and calls from Python and Node.js, compared with the Rust client.
     Clients,
     /// The costs of permissions and quotas.
     Access,
-    /// The latency of a client beside 10,000 connections without rights.
-    Strangers,
-    /// The throughput of an honest tenant beside a hostile one that has a budget.
+    /// Client latency during 10,000 unauthenticated connections.
+    Unauthenticated,
+    /// A tenant's throughput while a hostile tenant is limited by a budget.
     Tenants,
-    /// Puts, gets and watches in turns with etcd, if it is installed.
+    /// Puts, gets and watches compared with etcd, if it is installed.
     Peers,
-    /// Calls on an embedded node in turns with Redis, if it is installed.
+    /// Calls on an embedded node compared with Redis, if it is installed.
     Redis,
     /// Transfers at fixed rates, and their latencies.
     OpenLoop,
-    /// Many clients that connect at once, with one ticket and with a ticket each.
+    /// Many clients connecting concurrently, with shared and individual tickets.
     Connections,
     /// Transactions on three nodes, with and without contention.
     Transactions,
-    /// The costs of the change log, and of those who watch.
+    /// Change log and watch overhead.
     Changes,
-    /// The time without service after a leader is killed.
+    /// Downtime after a leader is killed.
     Failover,
     /// Latencies while a follower is slow, stopped or dead.
     Degraded,
-    /// The steps of one put, and when each is reached.
+    /// Latency breakdown of one put.
     Timeline,
-    /// A backup of 1 GB, its restore, and what the backup takes from others.
+    /// Backup and restore of 1 GB, and the backup's impact on other clients.
     Backup,
-    /// The costs of shards, and of transactions across them.
+    /// The cost of sharding and of cross-shard transactions.
     Shards,
-    /// The time from an upload to the first call; a thousand functions; a client with bad ones.
+    /// Time from upload to first call, 1,000 functions, and an abusive client.
     Functions,
-    /// A shard of 1 GB moves while it is written to.
+    /// Moving a 1 GB shard under write load.
     Moving,
-    /// The room on the disk while large values replace each other.
+    /// Disk usage while large values are overwritten.
     Disk,
-    /// The removal of a million keys, beside other writes.
+    /// Deletion of a million keys under write load.
     Removal,
-    /// Ten million writes and deletes over few keys.
+    /// Ten million writes and deletes on a small key set.
     Churn,
-    /// A million keys with a time to live: their memory, and how fast they leave.
+    /// Memory usage and expiration rate of a million keys with a TTL.
     Expiry,
     /// Scans of a million keys over one shard and eight, and the memory that they take.
     Scan,
-    /// The cost of one entry in apply, with 10,000 and with 10 million keys.
+    /// The cost of applying one entry, with 10,000 and with 10 million keys.
     Scale,
     /// An idle cluster of three nodes.
     Idle,
-    /// The CPU time that hostile calls get for their fuel; only if asked for.
+    /// CPU time per unit of fuel for hostile calls. Not run by default.
     Attacks,
-    /// The pictures of the tables of docs/performance.md; only if asked for. Measures nothing.
+    /// Generate the charts for docs/performance.md without measuring. Not run by default.
     Plots,
 }
 
@@ -152,7 +152,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Measures the same in turns with another build.
+/// Runs the same benchmarks alternately with another build.
 fn compare_with(base: &Path, options: &Options) -> Result<(), Failure> {
     let seconds = ["--seconds".to_string(), options.seconds.to_string()];
     let parts = options.only.iter().filter_map(ValueEnum::to_possible_value);
@@ -172,7 +172,8 @@ fn run(options: &Options) -> Result<(), Failure> {
     if let Some(base) = &options.base {
         return compare_with(base, options);
     }
-    // Hundreds of clients have some sockets each. If the limit stays, only their loads fail.
+    // Hundreds of clients need several sockets each. If the limit cannot be raised, only those
+    // workloads fail.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
     machine::measure()?;
@@ -235,7 +236,7 @@ fn measure_latencies(wanted: &dyn Fn(Part) -> bool, time: Duration) -> Result<()
     if wanted(Part::Failover) { failover::measure() } else { Ok(()) }
 }
 
-/// Measures what takes many keys or bytes.
+/// Runs the benchmarks that use large data sets.
 fn measure_large(
     wanted: &dyn Fn(Part) -> bool,
     time: Duration,
@@ -262,7 +263,7 @@ fn measure_large(
     Ok(())
 }
 
-/// Measures what depends on the client: its language, its permissions, the store that it asks.
+/// Runs the benchmarks that vary the client's language, permissions or target store.
 fn measure_clients(
     wanted: &dyn Fn(Part) -> bool,
     bank: &[u8],
@@ -274,8 +275,8 @@ fn measure_clients(
     if wanted(Part::Clients) {
         clients::measure(bank, time)?;
     }
-    if wanted(Part::Strangers) {
-        strangers::measure()?;
+    if wanted(Part::Unauthenticated) {
+        outsiders::measure()?;
     }
     if wanted(Part::Tenants) {
         tenants::measure(bank, time)?;

@@ -11,17 +11,17 @@ use tokio_real as tokio;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load;
-use crate::paced::PacedWrites;
+use crate::throttled::ThrottledWrites;
 
-/// Keys of 16 bytes with values of 1,000: 1 GB.
+/// 16-byte keys with 1,000-byte values, 1 GB in total.
 const KEYS: u64 = 1_000_000;
 const VALUE: [u8; 1000] = [b'v'; 1000];
 
-/// So that there are more entries than a snapshot waits for: a shard of this size has one, and no
-/// log of all that it holds.
+/// Produces enough entries to trigger a snapshot. A real shard of this size has a snapshot rather
+/// than a complete log.
 const KEYS_PER_WRITE: u64 = 9;
 
-/// After filling: three snapshots of the whole are being made.
+/// Time for the three full snapshots to finish after loading.
 const SETTLING: Duration = Duration::from_secs(30);
 
 const SHARD: ShardId = ShardId::new(0);
@@ -50,29 +50,29 @@ async fn fill(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Measures it, with `rate` writes a second.
+/// Measures the move at `rate` writes per second.
 pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
-        "\nmoving a replica of a shard of 1 GB (a million values of 1,000 bytes) from one of three nodes \
-         to a fourth,\nall and the client on this machine, durable, {rate} writes/s of 100 bytes to 100,000 \
-         keys of that shard"
+        "\nmoving a replica of a shard of 1 GB (a million values of 1,000 bytes) from one of three \
+         nodes to a fourth,\nall and the client on this machine, durable, {rate} writes/s of 100 \
+         bytes to 100,000 keys of that shard"
     );
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 4, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 4, 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     runtime.block_on(fill(&client))?;
-    // Writes to the disk that filling left behind shall not be felt.
+    // Wait for pending disk writes from the load so that they do not affect the result.
     std::thread::sleep(SETTLING);
     rustix::fs::sync();
-    let before = PacedWrites::start(&runtime, &client, rate);
+    let before = ThrottledWrites::start(&runtime, &client, rate);
     std::thread::sleep(time);
     before.finish(&runtime)?.print("before");
-    let during = PacedWrites::start(&runtime, &client, rate);
+    let during = ThrottledWrites::start(&runtime, &client, rate);
     std::thread::sleep(Duration::from_secs(1));
     let begun = Instant::now();
     runtime.block_on(async {
-        // The leader's own replica: it costs most.
+        // Move the leader's replica, which is the most expensive case.
         let leader = client.leader(SHARD).await?;
         client.move_replica(SHARD, leader, NodeId::new(4)).await?;
         let is_there = |info: &aspen_core::protocol::ClusterInfo| {

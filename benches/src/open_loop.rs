@@ -1,7 +1,8 @@
-//! Transfers that come at a fixed rate, whether or not the earlier ones are answered.
+//! Open-loop workload: transfers arrive at a fixed rate, whether or not earlier ones have
+//! completed.
 //!
-//! A latency counts from the moment at which its transfer was due, so there is no coordinated omission (Tene, "How NOT to Measure
-//! Latency", 2013). The money is counted after each run.
+//! Latency is measured from each transfer's scheduled time, which avoids coordinated omission
+//! (Tene, "How NOT to Measure Latency", 2013). Balances are audited after each run.
 
 use std::time::{Duration, Instant};
 
@@ -14,17 +15,17 @@ use crate::failure::Failure;
 use crate::load;
 use crate::transactions::{self, Zipf};
 
-/// Transfers that are offered in a second.
+/// Offered load in transfers per second.
 const RATES: [u32; 5] = [2_500, 5_000, 10_000, 20_000, 40_000];
 
-/// Transfers that may wait for their answers. Further ones are shed, as a service would do.
+/// Maximum transfers in flight. Excess load is shed, as in a real service.
 const IN_FLIGHT_MAX: usize = 4_096;
 
 /// Measures every rate with two skews.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nopen loop, calls of a transfer: {}", load::THREE_NODES);
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     runtime.block_on(client.upload("bank", bank.to_vec()))?;
@@ -36,15 +37,15 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         [1.0, 2.0].into_iter().flat_map(|exponent| RATES.map(|rate| (exponent, rate)))
     {
         let run = offer(client.clone(), Zipf::new(exponent), rate, time);
-        let figures = runtime.block_on(runtime.spawn(run))??;
+        let results = runtime.block_on(runtime.spawn(run))??;
         runtime.block_on(transactions::audit(&client))?;
-        println!("{exponent:>4.1}{rate:>10}{}", figures.map(|it| format!("{it:>10.0}")).concat());
+        println!("{exponent:>4.1}{rate:>10}{}", results.map(|it| format!("{it:>10.0}")).concat());
     }
     runtime.block_on(client.close());
     cluster.stop()
 }
 
-/// Returns the figures of one row.
+/// Returns one row of results.
 async fn offer(client: Client, zipf: Zipf, rate: u32, time: Duration) -> Result<[f64; 7], Failure> {
     let (begun, offered) = (Instant::now(), rate * time.as_secs() as u32);
     let (mut calls, mut ended) = (JoinSet::new(), vec![]);

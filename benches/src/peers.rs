@@ -1,4 +1,5 @@
-//! Aspen and etcd in turns: three processes each, the same loads, both with fsync on a majority.
+//! Compares Aspen with etcd in alternating runs: three processes each, identical workloads, fsync
+//! on a quorum.
 //!
 //! Finds `etcd` on the search path. Its client is the program in `benches/etcd`.
 
@@ -16,7 +17,7 @@ use crate::{changes, load};
 
 const TURNS: usize = 3;
 
-/// The loads: their kind, the requests in flight or the watches, and the connections.
+/// Each workload's kind, number of in-flight requests or watches, and connection count.
 const LOADS: [(&str, usize, usize); 12] = [
     ("put", 1, 1),
     ("put", 256, 1),
@@ -32,19 +33,19 @@ const LOADS: [(&str, usize, usize); 12] = [
     ("watch", 10_000, 10),
 ];
 
-/// Processes that are killed however this ends.
+/// Processes that are killed on drop.
 pub struct Servers(pub Vec<Child>);
 
 impl Drop for Servers {
     fn drop(&mut self) {
         for member in &mut self.0 {
-            // Ended already: then there is nothing to kill.
+            // The process may already have exited.
             let _ = member.kill().and_then(|()| member.wait());
         }
     }
 }
 
-/// Measures every load on both.
+/// Runs every workload on both systems.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     let Ok(version) = Command::new("etcd").arg("--version").output() else {
         println!("\nAspen against etcd: NOT RUN, etcd is not installed");
@@ -55,19 +56,20 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         "\nAspen against {}; medians of {TURNS} turns",
         version.lines().next().unwrap_or_default()
     );
-    let folder = tempfile::tempdir_in("target")?;
-    let _etcd = start_etcd(folder.path())?;
-    let cluster = Cluster::start(&folder.path().join("aspen"), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let _etcd = start_etcd(directory.path())?;
+    let cluster = Cluster::start(&directory.path().join("aspen"), 3, 1)?;
     let runtime = load::client_runtime()?;
     for load @ (kind, count, connections) in LOADS {
-        let mut figures: [Vec<f64>; 4] = Default::default();
+        let mut results: [Vec<f64>; 4] = Default::default();
         for _ in 0..TURNS {
             let both = [runtime.block_on(on_aspen(&cluster, load, time))?, on_etcd(load, time)?];
-            figures.iter_mut().zip(both.concat()).for_each(|(all, figure)| all.push(figure));
+            results.iter_mut().zip(both.concat()).for_each(|(all, figure)| all.push(figure));
         }
-        let [rate, p50, its_rate, its_p50] = figures.map(median);
+        let [rate, p50, its_rate, its_p50] = results.map(median);
         print!(
-            "{kind:<5} {count:>5} over {connections:>3} connections: p50 {:.2}x ({p50:.2}, {its_p50:.2} ms)",
+            "{kind:<5} {count:>5} over {connections:>3} connections: p50 {:.2}x ({p50:.2}, \
+             {its_p50:.2} ms)",
             p50 / its_p50
         );
         match kind {
@@ -78,17 +80,18 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Returns the rate and the p50 in milliseconds; of watches the time from a put until all are told.
+/// Returns the rate and the p50 in milliseconds. Watch latency runs from a put until all watches
+/// are notified.
 async fn on_aspen(
     cluster: &Cluster,
     (kind, count, connections): (&str, usize, usize),
     time: Duration,
 ) -> Result<[f64; 2], Failure> {
     let mut clients = cluster.warm_clients(connections).await?;
-    let figures = if kind == "watch" {
+    let results = if kind == "watch" {
         let (watching, watches) = changes::open(cluster, count).await?;
         clients.extend(watching);
-        [0.0, changes::until_told(&clients[0], watches).await?]
+        [0.0, changes::until_reported(&clients[0], watches).await?]
     } else {
         let each = clients.iter().cycle().take(count).cloned().collect();
         let work = match kind {
@@ -103,7 +106,7 @@ async fn on_aspen(
         [measured.rate, measured.p50.as_secs_f64() * 1e3]
     };
     join_all(clients.iter().map(Client::close)).await;
-    Ok(figures)
+    Ok(results)
 }
 
 fn on_etcd(
@@ -124,14 +127,15 @@ fn client_address(member: u8) -> String {
     format!("127.0.0.1:2379{member}")
 }
 
-fn start_etcd(folder: &Path) -> Result<Servers, Failure> {
+fn start_etcd(directory: &Path) -> Result<Servers, Failure> {
     let peer = |member| format!("http://127.0.0.1:2380{member}");
     let all = [1, 2, 3].map(|member| format!("{member}={}", peer(member))).join(",");
     let mut members = Servers(vec![]);
     for member in 1..=3 {
         let (peer, client) = (peer(member), format!("http://{}", client_address(member)));
         let mut etcd = Command::new("etcd");
-        etcd.args(["--name", &member.to_string(), "--initial-cluster", &all]).current_dir(folder);
+        etcd.args(["--name", &member.to_string(), "--initial-cluster", &all])
+            .current_dir(directory);
         etcd.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         etcd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         members.0.push(etcd.stderr(Stdio::null()).spawn()?);

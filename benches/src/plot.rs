@@ -1,11 +1,11 @@
-//! Plots of measurements: SVG that reads on light and dark ground, in `target/plots`.
+//! Writes SVG plots to `target/plots` that are legible on light and dark backgrounds.
 //!
-//! The pictures of tables go to `docs/pictures`; `table_plots.rs` draws them.
+//! Table charts are drawn by `table_plots.rs` and written to `docs/pictures`.
 
 use crate::failure::Failure;
 use crate::table_plots;
 
-/// Writes the pictures of all tables of `docs/performance.md`.
+/// Writes the charts for all tables in `docs/performance.md`.
 pub fn tables() -> Result<(), Failure> {
     let page = std::fs::read_to_string("docs/performance.md")
         .map_err(|error| format!("docs/performance.md: {error}"))?;
@@ -16,7 +16,8 @@ pub fn tables() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes one panel for each series, side by side. The values of a series are at equal steps up to `end`; all axes begin at 0.
+/// Writes one panel for each series, side by side. The values of a series are at equal steps up to
+/// `end`; all axes begin at 0.
 pub fn write(name: &str, end: &str, series: &[(&str, Vec<f64>)]) -> Result<(), Failure> {
     let panel = |(place, (title, values)): (usize, &(&str, Vec<f64>))| {
         let (left, most) = (place * 300 + 50, values.iter().copied().fold(1.0, f64::max));

@@ -1,6 +1,8 @@
-//! An embedded node and Redis in turns: a transfer as a function and as a script in Lua, both with fsync before the answer.
+//! Compares a transfer function on an embedded node with a Lua script on Redis. Both fsync before
+//! responding.
 //!
-//! Finds `redis-server` and `redis-benchmark` on the search path. Redis pays for a socket, and the embedded node does not.
+//! Finds `redis-server` and `redis-benchmark` on the search path. Redis pays for a socket, and the
+//! embedded node does not.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -16,19 +18,20 @@ use crate::peers::Servers;
 const IN_FLIGHT: usize = 1_000;
 const PORT: &str = "16379";
 
-const TRANSFER: &str = "local from = tonumber(redis.call('GET', KEYS[1]) or 1e9) if from < 1 then return 0 end \
-    redis.call('SET', KEYS[1], from - 1) redis.call('SET', KEYS[2], (redis.call('GET', KEYS[2]) or 1e9) + 1) return 1";
+const TRANSFER: &str = "local from = tonumber(redis.call('GET', KEYS[1]) or 1e9) if from < 1 then \
+    return 0 end redis.call('SET', KEYS[1], from - 1) redis.call('SET', KEYS[2], \
+    (redis.call('GET', KEYS[2]) or 1e9) + 1) return 1";
 
-/// Measures three turns of each.
+/// Measures three runs of each.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let Ok(version) = Command::new("redis-server").arg("--version").output() else {
         println!("\nAspen against Redis: NOT RUN, Redis is not installed");
         return Ok(());
     };
     print!("\ntransfers, {IN_FLIGHT} in flight, against {}", String::from_utf8(version.stdout)?);
-    let (folder, runtime) = (tempfile::tempdir_in("target")?, Runtime::new()?);
-    let _redis = start(folder.path())?;
-    let store = runtime.block_on(aspen_node::open(folder.path().join("aspen")))?;
+    let (directory, runtime) = (tempfile::tempdir_in("target")?, Runtime::new()?);
+    let _redis = start(directory.path())?;
+    let store = runtime.block_on(aspen_node::open(directory.path().join("aspen")))?;
     let (client, mut rates) = (store.client(), [vec![], vec![], vec![]]);
     runtime.block_on(load::open_accounts(&client, bank))?;
     for _ in 0..3 {
@@ -45,7 +48,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-fn start(folder: &Path) -> Result<Servers, Failure> {
+fn start(directory: &Path) -> Result<Servers, Failure> {
     let mut server = Command::new("redis-server");
     server.args([
         "--bind",
@@ -59,16 +62,17 @@ fn start(folder: &Path) -> Result<Servers, Failure> {
         "--appendfsync",
         "always",
     ]);
-    Ok(Servers(vec![server.current_dir(folder).stdout(Stdio::null()).spawn()?]))
+    Ok(Servers(vec![server.current_dir(directory).stdout(Stdio::null()).spawn()?]))
 }
 
-/// Returns the rate of `count` transfers, of which each connection has `pipeline` in flight.
+/// Returns the rate of `count` transfers with `pipeline` in flight per connection.
 fn on_redis(count: u64, pipeline: usize) -> Result<f64, Failure> {
     let hash =
         Command::new("redis-cli").args(["-p", PORT, "SCRIPT", "LOAD", TRANSFER]).output()?.stdout;
     let (hash, connections) = (String::from_utf8(hash)?, IN_FLIGHT / pipeline);
     let args = format!(
-        "-p {PORT} --csv -n {count} -c {connections} -P {pipeline} -r 10000 EVALSHA {hash} 2 __rand_int__ __rand_int__"
+        "-p {PORT} --csv -n {count} -c {connections} -P {pipeline} -r 10000 EVALSHA {hash} 2 \
+         __rand_int__ __rand_int__"
     );
     let table = String::from_utf8(
         Command::new("redis-benchmark").args(args.split_whitespace()).output()?.stdout,

@@ -1,9 +1,9 @@
-//! The cost of one entry in apply, by kind of entry and by size of the database: the real state
-//! (SQLite and its buffer) fed directly, without consensus and network.
+//! The cost of applying one entry, by entry kind and database size. Drives the real state (SQLite
+//! and its buffer) directly, without consensus or networking.
 //!
-//! A small database lives in the buffer and is not read from its file at all. So a put is measured
-//! twice: as it comes, and with a key that only the file holds, where both sizes do the same work.
-//! Reading such a key, without a write, is the part of it that SQLite has.
+//! A small database fits in the buffer and is never read from disk. Puts are therefore measured
+//! twice: with arbitrary keys, and with keys that are only on disk, where both sizes do the same
+//! work. Reading such a key without writing isolates SQLite's share of the cost.
 
 use std::ops::Range;
 use std::path::Path;
@@ -27,20 +27,20 @@ use crate::{cpu, load};
 
 const SIZES: [u64; 2] = [10_000, 10_000_000];
 
-/// Entries of one batch, as many as the state machine takes at once, and batches of one measurement.
+/// Entries per batch (the state machine's batch size), and batches per measurement.
 const BATCH: u64 = 512;
 const BATCHES: u64 = 400;
 const ALL: Range<u64> = 0..BATCHES;
 
-/// Times that the state is opened anew, so that nothing of it is in memory, and batches of puts
-/// after each: as many as the smaller size has other keys for, too few for a flush.
+/// Number of times the state is reopened to empty its memory, and put batches after each reopen.
+/// The latter is limited by the smaller database's distinct keys and is too low to trigger a flush.
 const OPENINGS: u64 = 20;
 const BATCHES_AFTER_OPENING: u64 = 19;
 
-/// From a key to the next: has no factor in common with the sizes, so keys repeat late.
+/// Step between keys. It is coprime with the sizes, so keys repeat as late as possible.
 const STRIDE: u64 = 6_364_139;
 
-/// A state, fed with entries.
+/// A shard state that receives entries directly.
 struct FedShard {
     machine: StateMachine,
     reader: StateReader,
@@ -117,7 +117,7 @@ impl FedShard {
         Ok(cpu_seconds().since(before, each))
     }
 
-    /// Microseconds of CPU per read of a key that only the file holds.
+    /// Microseconds of CPU per read of a key that is only on disk.
     fn measure_reads(&self, keys: u64) -> Result<f64, Failure> {
         let mut spent = 0.0;
         for batch in ALL {
@@ -134,7 +134,7 @@ impl FedShard {
     }
 }
 
-/// CPU time of the thread that applies, of the one that writes to the file, and of this one.
+/// CPU time of the apply thread, the flush thread and this thread.
 #[derive(Clone, Copy, Default)]
 struct Cost {
     apply: f64,
@@ -171,7 +171,8 @@ fn put(n: u64) -> Command {
     Command::Transact(Transact::writes([WriteOp::set(key, value)]))
 }
 
-/// The two forms of one check and one write: their keys exist, their checks hold.
+/// Builds either variant of a command with one check and one write. The key exists and the check
+/// passes.
 fn checked(n: u64, keys: u64, optimistic: bool) -> Command {
     let key = key(load::spread(n) % keys).expect("16 bytes");
     let value = Value::new(vec![b'v'; 100]).expect("100 bytes");
@@ -195,11 +196,11 @@ struct Costs {
 
 /// Measures one size.
 async fn measure_size(keys: u64) -> Result<Costs, Failure> {
-    let folder = tempfile::tempdir_in("target")?;
-    let mut fed = FedShard::open(folder.path())?;
+    let directory = tempfile::tempdir_in("target")?;
+    let mut fed = FedShard::open(directory.path())?;
     fed.fill(keys).await?;
     let (mut swap, mut transaction) = (0.0, 0.0);
-    // Alternating, so that drift of the machine meets both alike.
+    // Alternate so that drift in machine speed affects both equally.
     for round in 0..3 {
         swap += fed.measure(ALL, |n| checked(n + round, keys, false)).await?.apply / 3.0;
         transaction += fed.measure(ALL, |n| checked(n + round, keys, true)).await?.apply / 3.0;
@@ -208,13 +209,13 @@ async fn measure_size(keys: u64) -> Result<Costs, Failure> {
     fed.close().await;
     let mut put_from_file = 0.0;
     for opening in 0..OPENINGS {
-        let mut fed = FedShard::open(folder.path())?;
+        let mut fed = FedShard::open(directory.path())?;
         let batches = opening * BATCHES_AFTER_OPENING..(opening + 1) * BATCHES_AFTER_OPENING;
         let cost = fed.measure(batches, |n| put(n * STRIDE % keys)).await?;
         put_from_file += cost.apply / OPENINGS as f64;
         fed.close().await;
     }
-    let fed = FedShard::open(folder.path())?;
+    let fed = FedShard::open(directory.path())?;
     let read = fed.measure_reads(keys)?;
     fed.close().await;
     println!(

@@ -1,7 +1,7 @@
 //! A scan of a million keys: over eight shards and over one, plain and consistent.
 //!
-//! The nodes are one process, the client that is watched for its memory another: `aspen scan` with its
-//! output thrown away. Times are of the streaming client in this process.
+//! The nodes share one process. Client memory is measured on a separate `aspen scan` process with
+//! its output discarded; timings use the streaming client in this process.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -21,18 +21,18 @@ use crate::load::client_runtime;
 /// Keys that [`fill`] writes.
 pub const KEYS: u64 = 1_000_000;
 
-/// Keys written at once, and how often in flight.
+/// Keys per write, and writes in flight.
 const BATCH: usize = 500;
 const IN_FLIGHT: usize = 16;
 
-/// Scans of each kind; the median counts.
+/// Scans of each kind; the median is reported.
 const ROUNDS: usize = 5;
 
 fn key(n: u64) -> String {
     format!("key-{n:012}")
 }
 
-/// Writes all keys, those of one shard together.
+/// Writes all keys, batched by shard.
 pub async fn fill(client: &Client, shards: u16) -> Result<(), Failure> {
     let router = ShardRouter::new(shards)?;
     let mut waiting = vec![vec![]; usize::from(shards)];
@@ -51,7 +51,7 @@ pub async fn fill(client: &Client, shards: u16) -> Result<(), Failure> {
             writes.spawn(async move { client.write(some).await.map(drop) });
         }
         while writes.len() > IN_FLIGHT {
-            writes.join_next().await.ok_or("a write is under way")???;
+            writes.join_next().await.ok_or("a write is in progress")???;
         }
     }
     while let Some(written) = writes.join_next().await {
@@ -60,10 +60,10 @@ pub async fn fill(client: &Client, shards: u16) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Scans everything; how long it took.
+/// Scans all keys and returns the elapsed time.
 async fn scan(client: &Client, consistent: bool) -> Result<Duration, Failure> {
     let start = Instant::now();
-    let options = ScanOptions { one_moment: consistent, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: consistent, ..ScanOptions::default() };
     let mut scan = client.scan_stream(KeyRange::all(), options).await?;
     let mut found = 0;
     while let Some(items) = scan.next_page().await? {
@@ -75,7 +75,7 @@ async fn scan(client: &Client, consistent: bool) -> Result<Duration, Failure> {
     }
 }
 
-/// Watches the largest memory of a process, above its memory at the start.
+/// Tracks a process's peak memory above its initial usage.
 struct Watch {
     stop: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<f64>,
@@ -103,17 +103,17 @@ impl Watch {
     }
 }
 
-/// The most memory that `aspen scan` has as a process, with everything.
-fn client_memory(folder: &Path, consistent: bool) -> Result<f64, Failure> {
+/// Returns the total peak memory of an `aspen scan` process.
+fn client_memory(directory: &Path, consistent: bool) -> Result<f64, Failure> {
     let mut command = Command::new(aspen()?);
-    command.arg("--connect").arg(folder).args(["scan", "--limit", "0"]);
+    command.arg("--connect").arg(directory).args(["scan", "--limit", "0"]);
     if consistent {
         command.arg("--consistent");
     }
     let mut child = command.stdout(Stdio::null()).spawn()?;
     let mut most = 0.0f64;
     while child.try_wait()?.is_none() {
-        // The high-water mark only grows: only the last look before the end counts.
+        // The high-water mark never decreases, so the last sample before exit is the peak.
         most = most.max(megabytes(child.id(), "VmHWM").unwrap_or(0.0));
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -128,21 +128,21 @@ struct Site {
     shards: u16,
     dev: Dev,
     client: Client,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Site {
-    /// Loads it and starts it afresh, so that its memory is not that of the load.
+    /// Loads the cluster and restarts it, so that loading does not inflate its memory usage.
     async fn start(shards: u16) -> Result<Site, Failure> {
-        let folder = tempfile::tempdir_in("target")?;
-        let dev = Dev::start(folder.path(), shards)?;
+        let directory = tempfile::tempdir_in("target")?;
+        let dev = Dev::start(directory.path(), shards)?;
         let client = Client::connect(&dev.ticket()?).await?;
         fill(&client, shards).await?;
         client.close().await;
         dev.stop()?;
-        let dev = Dev::start(folder.path(), shards)?;
+        let dev = Dev::start(directory.path(), shards)?;
         let client = Client::connect(&dev.ticket()?).await?;
-        Ok(Site { shards, dev, client, folder })
+        Ok(Site { shards, dev, client, directory })
     }
 }
 
@@ -153,12 +153,12 @@ pub fn measure() -> Result<(), Failure> {
     );
     let runtime = client_runtime()?;
     let sites = [runtime.block_on(Site::start(1))?, runtime.block_on(Site::start(8))?];
-    // Leads are spread some seconds after the start.
+    // Leaders are balanced a few seconds after startup.
     std::thread::sleep(Duration::from_secs(5));
     for consistent in [false, true] {
         let what = if consistent { "consistent scan" } else { "scan" };
         let (mut times, mut nodes) = (vec![vec![]; 2], [0.0f64; 2]);
-        // In turns, so that a machine that changes its speed changes both.
+        // Alternate so that changes in machine speed affect both equally.
         for _ in 0..ROUNDS {
             for (at, site) in sites.iter().enumerate() {
                 let watch = Watch::start(site.dev.id());
@@ -168,10 +168,10 @@ pub fn measure() -> Result<(), Failure> {
                 nodes[at] = nodes[at].max(watch.most());
             }
         }
-        for (at, Site { shards, folder, .. }) in sites.iter().enumerate() {
+        for (at, Site { shards, directory, .. }) in sites.iter().enumerate() {
             times[at].sort();
             let time = times[at][ROUNDS / 2].as_secs_f64();
-            let (rate, client) = (KEYS as f64 / time, client_memory(folder.path(), consistent)?);
+            let (rate, client) = (KEYS as f64 / time, client_memory(directory.path(), consistent)?);
             println!(
                 "{what:<16} {shards} shards  {time:>5.2} s  {rate:>8.0} keys/s  at most {:>4.0} MB \
                  more in the three nodes, {client:.0} MB in all in the client",
@@ -189,13 +189,13 @@ pub fn measure() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Measures the opening of a consistent scan by itself.
+/// Measures only the time to open a consistent scan.
 fn opening(runtime: &tokio::runtime::Runtime, sites: &[Site]) -> Result<(), Failure> {
     for Site { shards, client, .. } in sites {
         let mut times = vec![];
         for _ in 0..100 {
             let start = Instant::now();
-            let options = ScanOptions { one_moment: true, limit: 1, ..ScanOptions::default() };
+            let options = ScanOptions { snapshot: true, limit: 1, ..ScanOptions::default() };
             runtime.block_on(client.scan_page(KeyRange::all(), options))?;
             times.push(start.elapsed());
         }

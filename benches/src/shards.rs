@@ -1,8 +1,7 @@
-//! The cost of shards: the same work with one shard and with sixteen, and transactions that cross
-//! shards, compared with transactions that do not.
+//! Sharding overhead: one shard versus sixteen, and cross-shard versus single-shard transactions.
 //!
-//! On one machine more shards give no more CPU, so what counts is the CPU time of an operation:
-//! with it, throughput grows with the cores.
+//! Adding shards on one machine adds no CPU, so the relevant metric is CPU time per operation. It
+//! determines how throughput scales with cores.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -16,12 +15,12 @@ use tokio_real as tokio;
 use crate::cluster::Cluster;
 use crate::cpu;
 use crate::failure::Failure;
-use crate::load::{self, Done, LoadFigures, Work};
+use crate::load::{self, Done, LoadResults, Work};
 
 /// Pairs of accounts, each pair on one shard.
 const PAIRS: u64 = 2_000;
 
-/// The two accounts of a pair; they have one tag.
+/// Returns the two accounts in a pair, which share a tag.
 fn pair(n: u64) -> [String; 2] {
     let tag = load::spread(n) % PAIRS;
     [format!("{{{tag:06}}}/a"), format!("{{{tag:06}}}/b")]
@@ -34,11 +33,11 @@ fn put(client: Client, n: u64) -> Done {
     })
 }
 
-/// Markets of the order book, and boards of the leaderboard.
+/// Number of order book markets and of leaderboards.
 const PLACES: u64 = 64;
 
-/// Tags of places, half of them on either of two shards: without that the fuller shard would decide how
-/// much two of them do.
+/// Returns a market or board tag. Tags are split evenly between two shards so that neither becomes
+/// the bottleneck.
 fn place(n: u64) -> &'static str {
     static PLACES_OF: OnceLock<Vec<String>> = OnceLock::new();
     let places = PLACES_OF.get_or_init(|| {
@@ -52,7 +51,7 @@ fn place(n: u64) -> &'static str {
     &places[(n % PLACES) as usize]
 }
 
-/// Nine sell one, and then one buys nine: trades with all of them, so the book stays short.
+/// Nine orders sell one unit each, then one order buys all nine, which keeps the book short.
 fn order(client: Client, n: u64) -> Done {
     const SELLERS: u64 = 9;
     Box::pin(async move {
@@ -68,10 +67,10 @@ fn order(client: Client, n: u64) -> Done {
     })
 }
 
-/// Players of each board.
+/// Players per board.
 const PLAYERS: u64 = 100;
 
-/// A player's score, and his rank with it: up to 100 counters are read.
+/// Submits a player's score and gets the rank, which reads up to 100 counters.
 fn submit(client: Client, n: u64) -> Done {
     Box::pin(async move {
         let (board, player) = (place(n), n / PLACES % PLAYERS);
@@ -82,7 +81,7 @@ fn submit(client: Client, n: u64) -> Done {
     })
 }
 
-/// Two keys of one pair, or of two.
+/// Writes two keys from the same pair or from different pairs.
 async fn write_two(client: Client, keys: [String; 2]) -> Result<(), Failure> {
     let value = [b'v'; 100];
     match client.transaction().write(&keys[0], value).write(&keys[1], value).commit().await? {
@@ -95,7 +94,7 @@ fn together(client: Client, n: u64) -> Done {
     Box::pin(write_two(client, pair(n)))
 }
 
-/// On two shards whenever the two tags are; with sixteen, nearly always.
+/// Spans two shards whenever the tags do, which is almost always with sixteen shards.
 fn apart(client: Client, n: u64) -> Done {
     let ([a, _], [b, _]) = (pair(2 * n), pair(2 * n + 1));
     Box::pin(write_two(client, [a, b]))
@@ -138,26 +137,27 @@ struct Site {
     cluster: Cluster,
     client: Client,
     runtime: tokio::runtime::Runtime,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Site {
     fn start(shards: u16, bank: &[u8]) -> Result<Site, Failure> {
-        let folder = tempfile::tempdir_in("target")?;
-        let cluster = Cluster::start(folder.path(), 3, shards)?;
+        let directory = tempfile::tempdir_in("target")?;
+        let cluster = Cluster::start(directory.path(), 3, shards)?;
         let runtime = load::client_runtime()?;
         let client = runtime.block_on(cluster.client())?;
         runtime.block_on(open(&client, bank))?;
-        Ok(Site { cluster, client, runtime, _folder: folder })
+        Ok(Site { cluster, client, runtime, _directory: directory })
     }
 
-    /// Runs a load; also the CPU time of one operation, of nodes and client, in microseconds.
+    /// Runs a workload. Also returns the combined node and client CPU time per operation, in
+    /// microseconds.
     fn run(
         &self,
         work: Work,
         clients: usize,
         time: Duration,
-    ) -> Result<(LoadFigures, f64), Failure> {
+    ) -> Result<(LoadResults, f64), Failure> {
         let seconds = || self.cluster.cpu().values().sum::<f64>();
         let (before, client) = (seconds(), self.client.clone());
         let run = async move { load::run(&client, work, clients, time).await };
@@ -172,7 +172,7 @@ impl Site {
     }
 }
 
-/// Measures all of it.
+/// Runs all sharding benchmarks.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nshards, three nodes and the client on this machine, durable");
     let sites = [(1, Site::start(1, bank)?), (16, Site::start(16, bank)?)];
@@ -181,12 +181,11 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         ("two-key transaction, one shard", together),
         ("call of a two-key transfer", transfer),
     ];
-    // The requests of a batch share its cost: few requests in all, enough in all, and as many
-    // for each shard.
+    // Batching amortizes cost, so test low total, high total and equal per-shard concurrency.
     for clients in [[64, 64], [1024, 1024], [64, 1024]] {
         for (what, work) in works {
             let mut cpu = [0.0; 2];
-            // In turns, so that a machine that changes its speed changes both.
+            // Alternate so that changes in machine speed affect both equally.
             for _ in 0..2 {
                 for (at, (shards, site)) in sites.iter().enumerate() {
                     let (measured, used) = site.run(work, clients[at], time)?;
@@ -224,19 +223,19 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Components that calls are measured with.
+/// Components used in call benchmarks.
 pub struct Components {
     /// A lean function.
     pub bank: Vec<u8>,
-    /// Some twenty reads and writes.
+    /// About twenty reads and writes.
     pub order_book: Vec<u8>,
     /// Up to 100 reads.
     pub leaderboard: Vec<u8>,
 }
 
-/// One embedded node with one shard and with two: calls that touch two keys of one tag, and calls that
-/// take apply longer. A second shard can give at most what the first one leaves of the machine, so the
-/// cores that are busy are told.
+/// Compares one and two shards on an embedded node, using calls on two keys with one tag and calls
+/// that take longer to apply. Also reports busy cores, because a second shard can only use CPU that
+/// the first leaves idle.
 pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> {
     println!("\none embedded node with one shard and with two (fsync before each answer)");
     let seconds = || cpu::stat("/proc/self/stat").map_or(0.0, |(_, seconds)| seconds);
@@ -244,20 +243,20 @@ pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> 
     runtime.block_on(async {
         let (mut stores, mut filled) = (vec![], JoinSet::new());
         for shards in [1, 2] {
-            let folder = tempfile::tempdir_in("target")?;
-            let store = aspen_node::open_sharded(folder.path(), shards).await?;
+            let directory = tempfile::tempdir_in("target")?;
+            let store = aspen_node::open_sharded(directory.path(), shards).await?;
             open(&store.client(), &components.bank).await?;
             let Components { order_book, leaderboard, .. } = components;
             store.client().upload("order-book", order_book.clone()).await?;
             store.client().upload("leaderboard", leaderboard.clone()).await?;
-            // Every player is there, so that a call costs the same from the start.
+            // Add every player up front so that the cost of a call is constant.
             for n in 0..PLACES * PLAYERS {
                 filled.spawn(submit(store.client(), n));
             }
             while let Some(done) = filled.join_next().await {
                 done??;
             }
-            stores.push((shards, store, folder));
+            stores.push((shards, store, directory));
         }
         let (transfer, order, submit) = (transfer as Work, order as Work, submit as Work);
         for (what, work, clients) in [
@@ -270,7 +269,7 @@ pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> 
             ("call that tells a rank", submit, 1000),
         ] {
             let (mut rates, mut cores) = ([0.0; 2], [0.0; 2]);
-            // In turns, so that a machine that changes its speed changes both.
+            // Alternate so that changes in machine speed affect both equally.
             for _ in 0..2 {
                 for (at, (shards, store, _)) in stores.iter().enumerate() {
                     let (begun, used) = (Instant::now(), seconds());

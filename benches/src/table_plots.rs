@@ -1,12 +1,12 @@
-//! Bar charts of the tables of a page in Markdown, so that no picture disagrees with a table.
+//! Generates bar charts from a Markdown page's tables, so that charts and tables always agree.
 //!
-//! The paragraph after a table has one line for each picture. Columns and rows count from 1:
-//! `![Title](pictures/name.svg) <!-- columns 3 4+5; rows 1 2; labels 2 -->`.
-//! Each column is a panel. Columns that `+` joins share a scale, and a scale has one unit.
-//! Without `rows` all rows are drawn. The first `labels` cells name a row; the default is one cell.
-//! The figures at the start of a cell are its bars: `877/s, p50 1 ms` has one, `2 and 3 s` has two.
+//! The paragraph after a table has one line per chart, with 1-based columns and rows:
+//! `![Title](pictures/name.svg) <!-- columns 3 4+5; rows 1 2; labels 2 -->`. Each column is a
+//! panel. Columns joined by `+` share a scale and unit. If `rows` is omitted, all rows are drawn.
+//! The first `labels` cells (default 1) label a row. A cell's leading numbers become bars:
+//! `877/s, p50 1 ms` has one, `2 and 3 s` has two.
 //!
-//! Uses only `std`, because `tests/tests/tidy/pictures.rs` includes this file.
+//! Uses only `std`, because `tests/tests/lint/pictures.rs` includes this file.
 
 /// Returns the path and the SVG of each picture. A table without a picture is an error.
 pub fn pictures(page: &str) -> Result<Vec<(&str, String)>, String> {
@@ -18,7 +18,7 @@ pub fn pictures(page: &str) -> Result<Vec<(&str, String)>, String> {
         if table.len() < 2 {
             continue;
         }
-        // Without the dashes the head is row 0, and the other rows count from 1.
+        // With the separator removed, the header is row 0 and data rows start at 1.
         table.remove(1);
         if !pair[1].starts_with("![") {
             return Err(format!("no line like `{EXAMPLE}` follows this table:\n{}", pair[0]));
@@ -34,16 +34,16 @@ pub fn pictures(page: &str) -> Result<Vec<(&str, String)>, String> {
 
 const EXAMPLE: &str = "![Title](pictures/name.svg) <!-- columns 3 4+5; rows 1 2; labels 2 -->";
 
-/// Pixels of a character, a little above the average of wide fonts.
+/// Character width in pixels, slightly above the average for wide fonts.
 const CHARACTER_WIDTH: usize = 7;
 
-/// Characters in a line of a label. Longer lines leave too little of a page for the bars.
+/// Maximum characters per label line. Longer lines leave too little space for the bars.
 const LABEL_CHARACTERS_MAX: usize = 44;
 
-/// Pixels of the longest bars of all panels together. With labels and figures they fill a page.
+/// Combined width in pixels of each panel's longest bar. With labels and values, this fills a page.
 const BARS_WIDTH: usize = 300;
 
-/// The line that asks for a picture.
+/// The line that specifies a chart.
 struct Marker<'a> {
     title: &'a str,
     path: &'a str,
@@ -53,9 +53,9 @@ struct Marker<'a> {
     labels: usize,
 }
 
-/// The figures at the start of a cell.
+/// The numbers at the start of a cell.
 #[derive(Default)]
-struct Figures<'a> {
+struct Results<'a> {
     text: &'a str,
     values: Vec<f64>,
     unit: &'a str,
@@ -86,31 +86,31 @@ fn marker(line: &str, rows: usize) -> Option<Marker<'_>> {
     (!marker.scales.is_empty()).then_some(marker)
 }
 
-/// Reads figures until a remark or another unit begins. An empty cell has no figures.
-fn figures(cell: &str) -> Result<Figures<'_>, String> {
+/// Parses numbers up to a remark or a different unit. An empty cell yields none.
+fn results(cell: &str) -> Result<Results<'_>, String> {
     let head = cell.split(['(', ':', ';', '[']).next().unwrap_or(cell).trim_end();
-    let (mut figures, mut start) = (Figures::default(), 0);
+    let (mut results, mut start) = (Results::default(), 0);
     loop {
         let rest = &head[start..];
         let gaps = [", ", " / ", " and ", " to "].map(|gap| Some((rest.find(gap)?, gap.len())));
         let (end, gap) = gaps.into_iter().flatten().min().unwrap_or((rest.len(), 0));
         let unit = rest[..end].trim_start_matches(|it| matches!(it, '0'..='9' | ',' | '.'));
         let Ok(value) = rest[..end - unit.len()].replace(',', "").parse() else { break };
-        if !figures.unit.is_empty() && figures.unit != unit.trim() {
+        if !results.unit.is_empty() && results.unit != unit.trim() {
             break;
         }
-        figures.values.push(value);
-        (figures.text, figures.unit) = (&head[..start + end], unit.trim());
+        results.values.push(value);
+        (results.text, results.unit) = (&head[..start + end], unit.trim());
         start += end + gap;
     }
-    if figures.values.is_empty() && !cell.is_empty() {
+    if results.values.is_empty() && !cell.is_empty() {
         return Err(format!("{cell:?} does not begin with a figure; choose other columns or rows"));
     }
-    Ok(figures)
+    Ok(results)
 }
 
 /// Returns the greatest value of one scale.
-fn greatest(panels: &[Vec<Figures>]) -> Result<f64, String> {
+fn greatest(panels: &[Vec<Results>]) -> Result<f64, String> {
     let cells: Vec<_> = panels.iter().flatten().filter(|cell| !cell.values.is_empty()).collect();
     if let Some([a, b]) = cells.windows(2).find(|pair| pair[0].unit != pair[1].unit) {
         return Err(format!("{:?} and {:?} differ in unit, but share a scale", a.text, b.text));
@@ -136,23 +136,23 @@ fn draw(table: &[Vec<String>], marker: &Marker) -> Result<String, String> {
     }
     let length = BARS_WIDTH / marker.scales.concat().len();
     for (columns, color) in marker.scales.iter().zip(["#2a78d6", "#d9822b"].iter().cycle()) {
-        let panel = |column| marker.rows.iter().map(|row| figures(cell(*row, column)?)).collect();
+        let panel = |column| marker.rows.iter().map(|row| results(cell(*row, column)?)).collect();
         let panels: Vec<Vec<_>> = columns.iter().copied().map(panel).collect::<Result<_, _>>()?;
         let most = greatest(&panels)?;
         for (column, panel) in columns.iter().zip(panels) {
             let head = cell(0, *column)?;
             let mut right = x + width(head);
             svg += &format!("\n{}<path d=\"M{x} 52V{y}\" stroke=\"#bbb\"/>\n", text(x, 34, head));
-            for (figures, top) in panel.iter().zip(&tops[1..]) {
+            for (results, top) in panel.iter().zip(&tops[1..]) {
                 let pixels = |value: &f64| (length as f64 * value / most).round() as usize;
-                let lengths: Vec<usize> = figures.values.iter().map(pixels).collect();
+                let lengths: Vec<usize> = results.values.iter().map(pixels).collect();
                 let end = x + lengths.iter().max().unwrap_or(&0) + 5;
                 svg += &format!(
                     "{}{}\n",
                     bars(x, *top, &lengths, color),
-                    text(end, *top, figures.text)
+                    text(end, *top, results.text)
                 );
-                right = right.max(end + width(figures.text));
+                right = right.max(end + width(results.text));
             }
             x = right + 16;
         }

@@ -1,7 +1,7 @@
-//! The throughput of an honest tenant beside a hostile one that has a budget.
+//! A well-behaved tenant's throughput while a hostile tenant is limited by a budget.
 //!
-//! The attacker sends raw requests to the leader, keeps a fixed number in flight and ignores every
-//! request to wait. It runs on the same machine, so its own CPU time counts against the result.
+//! The attacker sends raw requests to the leader, keeps a fixed number in flight and ignores
+//! backpressure. It runs on the same machine, so its own CPU time counts against the result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,8 +35,8 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!(
         "\nputs of a tenant, 64 in flight, beside one with a budget of {BUDGET}: {THREE_NODES}"
     );
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     cluster.run(&["access", "role", "honest", "write:key-*"])?;
     cluster.run(&["access", "role", "hostile", "read:h*", "write:h*", "call:bank"])?;
     let honest = cluster.run(&["access", "add", "honest", "--role", "honest"])?;
@@ -53,7 +53,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
             let leader = hostile.nodes()[usize::from(cluster.leader(&admin).await?) - 1];
             let mut ratios = vec![];
             for _ in 0..TURNS {
-                // A changed budget starts without the debt of the last turn.
+                // Changing the budget clears the debt from the previous run.
                 for budget in ["1", BUDGET] {
                     cluster.run(&["access", "change", "hostile", "--budget", budget])?;
                 }
@@ -130,7 +130,7 @@ async fn attack(
                     let sequence = sequence.fetch_add(1, Ordering::Relaxed);
                     *request = Some(RequestId { session, sequence, acknowledged: 0 });
                 }
-                // The attacker does not care about the answer.
+                // The attacker ignores the response.
                 let _ = send(&request).await;
             }
         });

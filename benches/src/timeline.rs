@@ -1,7 +1,7 @@
-//! The way of one put through three nodes: when each step is reached.
+//! Latency breakdown of one put on a three-node cluster.
 //!
-//! The nodes log the events of the target `aspen::timeline`, with the time of the machine's one clock. Logging makes each
-//! step a little longer.
+//! The nodes log `aspen::timeline` events using the machine's shared clock. Logging slightly slows
+//! each step.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -17,8 +17,8 @@ const DAY_MICROS: u128 = 86_400_000_000;
 /// Prints the median time of each step, in microseconds after the client began.
 pub fn measure() -> Result<(), Failure> {
     println!("\none put at a time, {}", load::THREE_NODES);
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start_logging(folder.path(), 3, 1, Some("aspen::timeline=trace"))?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start_logging(directory.path(), 3, 1, Some("aspen::timeline=trace"))?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.warm_clients(1))?.remove(0);
     let putting = client.clone();
@@ -32,7 +32,7 @@ pub fn measure() -> Result<(), Failure> {
         Ok::<_, Failure>(puts)
     }))??;
     let leader = runtime.block_on(cluster.leader(&client))?;
-    // For each step the first time in each put: of two followers the faster one counts.
+    // Keep each step's earliest time per put, which selects the faster follower.
     let mut steps: BTreeMap<String, BTreeMap<usize, f64>> = BTreeMap::new();
     for node in 1..=3 {
         for (time, event) in cluster.log(node)?.lines().filter_map(event) {
@@ -61,7 +61,8 @@ fn now() -> Result<f64, Failure> {
     Ok((SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_micros() % DAY_MICROS) as f64)
 }
 
-/// Reads a line such as `2026-12-25T21:56:02.123456Z TRACE aspen::timeline: applied`: the time as [`now`], and the event.
+/// Reads a line such as `2026-12-25T21:56:02.123456Z TRACE aspen::timeline: applied`: the time as
+/// [`now`], and the event.
 fn event(line: &str) -> Option<(f64, &str)> {
     let time = line.split_once('T')?.1.split_once('Z')?.0;
     let seconds =

@@ -1,5 +1,5 @@
-//! Transactions on three nodes: read, then commit if nothing changed; and the same work as a
-//! function, without and with contention.
+//! Compares optimistic transactions with equivalent functions on three nodes, with and without
+//! contention.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load::{self, Done, Work};
 
-/// Accounts, as in the figures of other systems.
+/// Number of accounts, matching other systems' benchmarks.
 const ACCOUNTS: u64 = 100_000;
 
-/// The first balance of an account.
+/// The initial balance of an account.
 const CENTS: u64 = 1 << 40;
 
 /// Skew of the contended load: the busiest account has 38% of the picks.
@@ -26,7 +26,7 @@ fn account(n: u64) -> String {
     format!("account/{n:08}")
 }
 
-/// Two different accounts, uniform.
+/// Picks two distinct accounts uniformly.
 fn uniform(n: u64) -> (u64, u64) {
     let from = load::spread(n) % ACCOUNTS;
     (from, (from + 1 + load::spread(n + (1 << 40)) % (ACCOUNTS - 1)) % ACCOUNTS)
@@ -37,7 +37,8 @@ fn skewed(n: u64) -> (u64, u64) {
     ZIPF.get_or_init(|| Zipf::new(ZIPF_EXPONENT)).pair(n)
 }
 
-/// Zipf's law: account `k` is drawn with a probability proportional to (k + 1)^-exponent. Holds the cumulated sums.
+/// Zipf's law: account `k` is drawn with probability proportional to (k + 1)^-exponent. Stores the
+/// cumulative sums.
 pub struct Zipf(Vec<f64>);
 
 impl Zipf {
@@ -65,8 +66,8 @@ fn balance(record: &Option<Record>) -> Result<u64, Failure> {
     Ok(u64::from_le_bytes(record.value.as_bytes().try_into()?))
 }
 
-/// Reads both accounts, then commits if neither changed, until it does. A conflict brings the
-/// present balances, so only the first attempt reads.
+/// Reads both accounts and commits if neither changed, retrying on conflict. A conflict returns the
+/// current balances, so only the first attempt reads.
 async fn optimistic(client: Client, (from, to): (u64, u64)) -> Result<(), Failure> {
     let keys = [account(from), account(to)];
     let read = client.read(&keys, Consistency::Linearizable).await?;
@@ -86,7 +87,7 @@ async fn optimistic(client: Client, (from, to): (u64, u64)) -> Result<(), Failur
     }
 }
 
-/// Moves one cent by a call.
+/// Transfers one cent with a function call.
 pub async fn function(client: Client, (from, to): (u64, u64)) -> Result<(), Failure> {
     let name = |n: u64| Val::from(format!("{n:08}"));
     client.call("bank", "transfer", "account", &[name(from), name(to), 1u64.into()]).await?;
@@ -114,7 +115,7 @@ fn swap(client: Client, n: u64) -> Done {
         let key = account(load::spread(n) % ACCOUNTS);
         let seen = client.get(&key).await?;
         let next = balance(&seen)?.wrapping_add(1).to_le_bytes();
-        // Another client may have been quicker: that is an answer too, and rare here.
+        // Losing a race to another client is rare here and counts as a response.
         client.transaction().read(&key, &seen).write(&key, next).commit().await?;
         Ok(())
     })
@@ -132,7 +133,7 @@ fn contended_call(client: Client, n: u64) -> Done {
     Box::pin(function(client, skewed(n)))
 }
 
-/// Fails unless the accounts have as much money as at their opening.
+/// Fails if the total balance has changed since the accounts were opened.
 pub async fn audit(client: &Client) -> Result<(), Failure> {
     let accounts = client.scan(KeyRange::prefix("account/"), ScanOptions::default()).await?;
     let sum =
@@ -155,11 +156,11 @@ pub async fn fill(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Measures all of it.
+/// Runs all transaction benchmarks.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\ntransactions, three nodes and the client on this machine, {ACCOUNTS} accounts");
-    let folder = tempfile::tempdir_in("target")?;
-    let cluster = Cluster::start(folder.path(), 3, 1)?;
+    let directory = tempfile::tempdir_in("target")?;
+    let cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     runtime.block_on(async {
@@ -175,7 +176,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     };
     one("get, then one-key transaction", swap, 1, "uniform")?;
     let (mut transactions, mut swaps) = (0.0, 0.0);
-    // In turns, so that a machine that changes its speed changes both.
+    // Alternate so that changes in machine speed affect both equally.
     for _ in 0..2 {
         transactions += one("get, then one-key transaction", swap, 256, "uniform")?;
         swaps += one("get, then compare-and-swap", compare_and_swap, 256, "uniform")?;

@@ -5,12 +5,12 @@ set -eu
 
 aspen=$(realpath "$1")
 here=$(cd "$(dirname "$0")" && pwd)
-folder=$(mktemp -d)
-"$aspen" build "$here/../../examples/bank" -o "$folder/bank.wasm" > "$folder/build.log" 2>&1
-cd "$folder"
+directory=$(mktemp -d)
+"$aspen" build "$here/../../examples/bank" -o "$directory/bank.wasm" > "$directory/build.log" 2>&1
+cd "$directory"
 "$aspen" dev --nodes 3 > dev.log 2>&1 &
 dev=$!
-trap 'kill -INT $dev; wait $dev || true; rm -rf "$folder"' EXIT
+trap 'kill -INT $dev; wait $dev || true; rm -rf "$directory"' EXIT
 until grep -q ^ready dev.log; do sleep 0.1; done
 "$aspen" upload bank.wasm --name bank > /dev/null
 

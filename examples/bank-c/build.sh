@@ -1,13 +1,13 @@
 #!/bin/sh
 # Makes the component: build.sh [OUTPUT | --install]. Needs clang 14 or later with its target wasm32, which this
-# folder's .clang is a link to, and its linker wasm-ld. --install installs both with apt where they are missing.
+# directory's .clang is a link to, and its linker wasm-ld. --install installs both with apt where they are missing.
 # `aspen` is on the search path, or its path is in ASPEN.
 #
 # The stack and the memory are those of a guest in Rust (host/aspen/src/build.rs).
 set -eu
 
-folder=$(cd "$(dirname "$0")" && pwd)
-clang=$folder/.clang
+directory=$(cd "$(dirname "$0")" && pwd)
+clang=$directory/.clang
 
 find_clang() {
     found=$(command -v clang) && command -v wasm-ld >/dev/null || return 1
@@ -32,8 +32,8 @@ fi
 core=$(mktemp)
 trap 'rm -f "$core"' EXIT
 "$clang" --target=wasm32 -nostdlib -ffreestanding -std=c17 -Wall -Wextra \
-    -O3 -mbulk-memory -I "$folder/include" -I "$folder/bindings" \
+    -O3 -mbulk-memory -I "$directory/include" -I "$directory/bindings" \
     -Wl,--no-entry,--strip-all,--stack-first,-z,stack-size=65536,--initial-memory=262144 \
-    "$folder/bank.c" "$folder/freestanding.c" "$folder/bindings/bank.c" "$folder/bindings/bank_component_type.o" \
+    "$directory/bank.c" "$directory/freestanding.c" "$directory/bindings/bank.c" "$directory/bindings/bank_component_type.o" \
     -o "$core"
-"${ASPEN:-aspen}" build "$core" --output "${1:-$folder/bank.wasm}" >&2
+"${ASPEN:-aspen}" build "$core" --output "${1:-$directory/bank.wasm}" >&2

@@ -11,15 +11,15 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { componentize } from '@bytecodealliance/componentize-js';
 
-const folder = fileURLToPath(new URL('.', import.meta.url));
-const [output = join(folder, 'bank.wasm')] = process.argv.slice(2);
+const directory = fileURLToPath(new URL('.', import.meta.url));
+const [output = join(directory, 'bank.wasm')] = process.argv.slice(2);
 
 const wit = await mkdtemp(join(tmpdir(), 'wit-'));
 try {
-  await cp(join(folder, 'wit'), wit, { recursive: true });
-  await cp(join(folder, '../../wit/aspen.wit'), join(wit, 'deps/aspen-function/aspen.wit'));
+  await cp(join(directory, 'wit'), wit, { recursive: true });
+  await cp(join(directory, '../../wit/aspen.wit'), join(wit, 'deps/aspen-function/aspen.wit'));
   const { component } = await componentize({
-    sourcePath: join(folder, 'bank.js'),
+    sourcePath: join(directory, 'bank.js'),
     witPath: wit,
     worldName: 'bank',
     disableFeatures: ['clocks', 'fetch-event', 'http', 'random', 'stdio'],

@@ -2,22 +2,22 @@
 # Sells ten lamps over HTTP: `run.sh python` with the service in Python, `run.sh node` with the one in JavaScript.
 #
 # Needs a running cluster and `aspen` as the other examples do (see ../session.sh), curl, and the packages that the README
-# of this folder names.
+# of this directory names.
 set -eu
 
 ASPEN=${ASPEN:-aspen}
-folder=$(cd "$(dirname "$0")" && pwd)
+directory=$(cd "$(dirname "$0")" && pwd)
 item="lamp-$(date +%s)-$$"
 work=$(mktemp -d)
 service=
 trap '[ -z "$service" ] || kill "$service"; rm -r "$work"' EXIT
 
-"$ASPEN" build "$folder/../inventory" -o "$work/inventory.wasm"
+"$ASPEN" build "$directory/../inventory" -o "$work/inventory.wasm"
 "$ASPEN" upload "$work/inventory.wasm" --name inventory
 
 case ${1:-} in
-    python) "${PYTHON:-python3}" -m uvicorn --app-dir "$folder" --port 0 shop:app > "$work/log" 2>&1 & ;;
-    node) PORT=0 node "${SHOP:-$folder/shop.js}" > "$work/log" 2>&1 & ;;
+    python) "${PYTHON:-python3}" -m uvicorn --app-dir "$directory" --port 0 shop:app > "$work/log" 2>&1 & ;;
+    node) PORT=0 node "${SHOP:-$directory/shop.js}" > "$work/log" 2>&1 & ;;
     *) echo "usage: $0 python|node" >&2; exit 2 ;;
 esac
 service=$!

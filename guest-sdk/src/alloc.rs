@@ -1,10 +1,9 @@
-//! The allocator of a program that lives for one call: a bump pointer, with free lists once the
-//! heap is large.
+//! An allocator for single-call instances: a bump pointer, with free lists once the heap is large.
 //!
-//! Most calls never pass [`REUSE_FROM`] and pay for moving the pointer alone: the size and the
-//! pages of Rust's default allocator are half the cost of such a call. Beyond that address a freed
-//! block is reused for the next block of its size class, so a loop that frees what it allocates
-//! runs in constant memory. Out of scope: merging free blocks.
+//! Most calls never exceed [`REUSE_FROM`] and only pay for bumping the pointer. With Rust's default
+//! allocator, code size and pages account for half the cost of such a call. Above that address,
+//! freed blocks are reused within their size class, so a loop that frees what it allocates runs in
+//! constant memory. Out of scope: coalescing free blocks.
 
 use core::alloc::{GlobalAlloc, Layout};
 use core::arch::wasm32;
@@ -19,7 +18,7 @@ const REUSE_FROM: usize = 256 << 10;
 const CLASSES: usize = 209;
 
 unsafe extern "C" {
-    /// The end of the program's own data, placed by the linker: only its address means something.
+    /// The end of static data, defined by the linker. Only its address is meaningful.
     static __heap_base: u8;
 }
 
@@ -47,8 +46,8 @@ fn class(size: usize) -> (usize, usize) {
     ((shift as usize - 3) * 8 + steps, steps << shift)
 }
 
-/// Makes `..end` usable. Returns true if the host gave the memory. Asking for the size costs less
-/// fuel than a load.
+/// Grows memory to cover `..end` and returns true on success. Querying the size costs less fuel
+/// than a load.
 fn reach(end: usize) -> bool {
     let (has, needs) = (wasm32::memory_size::<0>(), end.div_ceil(PAGE_BYTES));
     needs <= has || wasm32::memory_grow::<0>(needs - has) != usize::MAX
@@ -107,10 +106,10 @@ impl Bump {
     }
 }
 
-// SAFETY: every block lies between `__heap_base` and the end of memory, and is aligned as asked. A
-// new block begins at or above the end of the block before it: `next` only sinks to the start of
-// the last block when that one is freed. A block at or beyond `REUSE_FROM` has the whole size of
-// its class, and is on a free list only while it is free.
+// SAFETY: every block lies between `__heap_base` and the end of memory and has the requested
+// alignment. A new block starts at or after the end of the previous one: `next` only moves back to
+// the start of the last block, when that block is freed. A block at or above `REUSE_FROM` has its
+// class's full size and is on a free list only while it is free.
 unsafe impl GlobalAlloc for Bump {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let start = self.aligned(layout.align());
@@ -143,8 +142,8 @@ unsafe impl GlobalAlloc for Bump {
         if new == old || (new < old && !is_reusable) {
             return at;
         }
-        // SAFETY: the caller promises that `size`, rounded up to the alignment, fits an isize, and
-        // both blocks are at least as long as the copied part.
+        // SAFETY: the caller guarantees that `size`, rounded up to the alignment, fits in an isize.
+        // Both blocks are at least as long as the copied part.
         unsafe {
             let to = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
             if !to.is_null() {

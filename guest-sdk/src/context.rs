@@ -1,6 +1,6 @@
-//! The facts that the log entry gives a call: revision, time, chance, caller.
+//! Call context from the log entry: revision, timestamp, random seed and caller.
 //!
-//! Promises that every replica sees the same. In a native test the values come from
+//! Guarantees that every replica sees the same values. In native tests they come from
 //! [`crate::testing::Harness`].
 
 use crate::imports;
@@ -11,12 +11,13 @@ pub fn revision() -> u64 {
     imports::revision()
 }
 
-/// Returns the entry time: milliseconds since 1970-01-01 UTC, stamped by the leader, never going back.
+/// Returns the entry's timestamp in milliseconds since 1970-01-01 UTC. It is assigned by the leader
+/// and never decreases.
 pub fn time_ms() -> u64 {
     imports::time_ms()
 }
 
-/// Returns a random number that the leader drew for this entry. Derive all chance from it.
+/// Returns the random seed that the leader generated for this entry. Derive all randomness from it.
 pub fn seed() -> u64 {
     imports::seed()
 }
@@ -26,7 +27,7 @@ pub fn caller() -> [u8; 32] {
     imports::caller().try_into().expect("the host gives 32 bytes")
 }
 
-/// Returns the name that the access list gives the caller; `None` if no access list has the caller.
+/// Returns the caller's name from the access list, or `None` if the caller is not listed.
 pub fn principal() -> Option<String> {
     imports::principal()
 }
@@ -36,8 +37,8 @@ pub fn roles() -> Vec<String> {
     imports::roles()
 }
 
-/// Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes of each.
-/// They are not replicated and not part of the result.
+/// Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes
+/// of each. They are not replicated and not part of the result.
 pub fn log(line: impl AsRef<str>) {
     imports::log(line.as_ref());
 }

@@ -1,7 +1,7 @@
-//! The host functions: those of the node in WebAssembly, those of the harness in a native test.
+//! Host functions, provided by the node in WebAssembly and by the harness in native tests.
 //!
-//! Promises the same functions and types in both, so that the modules above do not differ. [`draw`] is no
-//! host function: a call counts its draws itself.
+//! Both provide the same functions and types, so the other modules are target-independent. [`draw`]
+//! is not a host function; each call counts its own random draws.
 
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use crate::testing::host::{

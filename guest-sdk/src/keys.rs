@@ -1,17 +1,19 @@
-//! Composite keys that keep order: a tag, then typed parts.
+//! Order-preserving composite keys: a tag followed by typed parts.
 //!
-//! A key is `{TAG}` followed by its parts in the encoding of FoundationDB's tuple layer
+//! A key is `{TAG}` followed by its parts in FoundationDB's tuple encoding
 //! (<https://github.com/apple/foundationdb/blob/main/design/tuple.md>): byte strings (0x01), text
-//! (0x02), integers (0x0c to 0x1c), false and true (0x26, 0x27). Promises:
-//! - **One tag, one shard.** The store takes the bytes inside the first `{...}` of a key as its tag, and
-//!   here the key begins with it. A tag is at least one byte and has no `}`, so no part can move the key,
-//!   braces included. `{cust-7}` routes a call to all keys of that tag.
-//! - **Order.** Keys of one tag sort by their parts from left to right: byte strings before text
-//!   before integers before booleans, each in its own order, and a key before those below it.
-//! - **One form.** Different parts have different bytes, and no other form of them can be read.
+//! (0x02), integers (0x0c to 0x1c), false and true (0x26, 0x27). Guarantees:
+//! - **One tag, one shard.** The store uses the bytes inside a key's first `{...}` as its tag, and
+//!   these keys start with it. A tag is nonempty and contains no `}`, so parts cannot affect the
+//!   shard even if they contain braces. `{cust-7}` routes a call to all keys with that tag.
+//! - **Order.** Keys with the same tag sort by their parts from left to right: byte strings, then
+//!   text, integers and booleans, each in natural order. A key sorts before any key that extends
+//!   it.
+//! - **Canonical encoding.** Distinct parts encode to distinct bytes, and noncanonical encodings
+//!   are rejected.
 //!
-//! Leaves out the other types of the tuple layer (nil, nested tuples, floats, UUIDs), and order
-//! between keys of different tags: those may be on different shards.
+//! Out of scope: the other tuple types (nil, nested tuples, floats, UUIDs), and ordering across
+//! tags, which may be on different shards.
 //!
 //! ```
 //! use aspen_guest::{keys::Key, store, testing::Harness};
@@ -30,7 +32,8 @@ use core::fmt;
 
 const BYTES: u8 = 0x01;
 const TEXT: u8 = 0x02;
-/// The code of zero: a code `n` higher is a positive number of `n` bytes, `n` lower a negative one.
+/// The type code for zero. `ZERO + n` marks a positive `n`-byte integer and `ZERO - n` a negative
+/// one.
 const ZERO: u8 = 0x14;
 const FALSE: u8 = 0x26;
 const TRUE: u8 = 0x27;
@@ -39,7 +42,7 @@ const ESCAPE: u8 = 0xff;
 /// The longest integer.
 const INTEGER_BYTES_MAX: u8 = 8;
 
-/// A key made of a tag and parts, or the start of such keys.
+/// A key or key prefix consisting of a tag and parts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(Vec<u8>);
 
@@ -47,21 +50,21 @@ pub struct Key(Vec<u8>);
 #[derive(Clone, Debug)]
 pub struct Parts<'a>(&'a [u8]);
 
-/// The reason why bytes are not such a key, or not one with these parts.
+/// An error from building or decoding a composite key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyError {
     /// A tag is empty or holds a `}`.
     Tag,
-    /// The key does not begin with the wanted key.
+    /// The key does not start with the expected prefix.
     NotBelow,
-    /// The key ends before the wanted part.
+    /// The key ends before the requested part.
     Missing,
-    /// The key has more parts than were wanted.
+    /// The key has more parts than expected.
     Surplus,
-    /// The next part has another type, or its number does not fit.
+    /// The next part has a different type or is out of range.
     Type,
-    /// The bytes are no part in its one form: they are cut off, or have an unknown code, a number with a
-    /// zero in front, or text that is not UTF-8.
+    /// The part is not canonically encoded: it is truncated, or has an unknown type code, a leading
+    /// zero or invalid UTF-8.
     Malformed,
 }
 
@@ -71,20 +74,20 @@ pub trait Part {
     fn append_to(&self, key: &mut Vec<u8>);
 }
 
-/// A type that a part can be read as. A number is read as any type that it fits.
+/// A type that a part can be decoded into. An integer decodes into any type that can hold it.
 pub trait FromPart: Sized {
-    /// Takes the first part off `rest`; leaves `rest` alone if it fails.
+    /// Consumes the first part of `rest`. On failure, `rest` is unchanged.
     fn take_from(rest: &mut &[u8]) -> Result<Self, KeyError>;
 }
 
 impl Key {
-    /// Returns the key of a tag alone, to add parts to. Panics, which ends the call, if the tag is empty or
-    /// holds a `}`; use [`Key::try_tagged`] for a tag that comes with the call.
+    /// Creates a key with a tag and no parts. Panics, aborting the call, if the tag is empty or
+    /// contains `}`; use [`Key::try_tagged`] for caller-supplied tags.
     pub fn tagged(tag: impl AsRef<[u8]>) -> Self {
         Self::try_tagged(tag).expect("a tag is not empty and has no }")
     }
 
-    /// Returns a key as [`Key::tagged`] does, or an error for text that cannot be a tag.
+    /// Like [`Key::tagged`], but returns an error if the tag is invalid.
     pub fn try_tagged(tag: impl AsRef<[u8]>) -> Result<Self, KeyError> {
         let tag = tag.as_ref();
         if tag.is_empty() || tag.contains(&b'}') {
@@ -93,8 +96,8 @@ impl Key {
         Ok(Self([b"{", tag, b"}"].concat()))
     }
 
-    /// Returns the key with one more part. The store takes keys of up to 1,024 bytes: bound the strings
-    /// that come with a call.
+    /// Appends a part. The store takes keys of up to 1,024 bytes, so limit the length of
+    /// caller-supplied strings.
     pub fn part(mut self, part: impl Part) -> Self {
         part.append_to(&mut self.0);
         self
@@ -105,15 +108,16 @@ impl Key {
         &self.0
     }
 
-    /// Returns start (included) and end (excluded) of all keys that have these parts and at least one more.
+    /// Returns the inclusive start and exclusive end of all keys that extend this one by at least
+    /// one part.
     ///
-    /// Not every key that begins with these bytes is among them: `"a"` and `"a\0"` begin alike, because a
-    /// zero byte ends a string unless 0xff follows. No part begins with 0xff.
+    /// This is narrower than a byte prefix match. `"a"` and `"a\0"` share a prefix, because a zero
+    /// byte terminates a string unless 0xff follows. No part starts with 0xff.
     pub fn bounds_below(&self) -> (Vec<u8>, Vec<u8>) {
         ([&self.0[..], &[0x00]].concat(), [&self.0[..], &[ESCAPE]].concat())
     }
 
-    /// Returns the parts that a key has beyond these.
+    /// Returns the parts of `key` that follow this prefix.
     pub fn parts_below<'a>(&self, key: &'a [u8]) -> Result<Parts<'a>, KeyError> {
         let rest = key.strip_prefix(&self.0[..]).ok_or(KeyError::NotBelow)?;
         let is_inside_string = rest.first() == Some(&ESCAPE);
@@ -136,7 +140,7 @@ impl<'a> Parts<'a> {
         if tag.is_empty() { Err(KeyError::Tag) } else { Ok((tag, Self(&rest[1..]))) }
     }
 
-    /// Takes the next part. A part of another type stays: it can be read as its own type.
+    /// Consumes the next part. On a type mismatch, the part is not consumed and can be read again.
     pub fn take<T: FromPart>(&mut self) -> Result<T, KeyError> {
         T::take_from(&mut self.0)
     }
@@ -180,7 +184,8 @@ fn append_string(key: &mut Vec<u8>, code: u8, bytes: &[u8]) {
     key.push(0);
 }
 
-/// Appends a number. A negative one is the complement of its amount, so that a greater amount sorts lower.
+/// Appends an integer. Negative values store the complement of their magnitude so that they sort
+/// correctly.
 fn append_integer(key: &mut Vec<u8>, is_negative: bool, amount: u64) {
     let bytes = (u64::BITS - amount.leading_zeros()).div_ceil(8) as usize;
     let shown = if is_negative { !amount } else { amount };
@@ -219,7 +224,7 @@ fn take_string(rest: &mut &[u8], wanted: u8) -> Result<Vec<u8>, KeyError> {
     }
 }
 
-/// Returns true if the next part is negative, its amount, and the bytes after it.
+/// Returns whether the next part is negative, its magnitude, and the remaining bytes.
 fn split_integer(rest: &[u8]) -> Result<(bool, u64, &[u8]), KeyError> {
     let (code, rest) = split_code(rest)?;
     let bytes = usize::from(code.abs_diff(ZERO));
@@ -337,7 +342,7 @@ macro_rules! signed {
         impl FromPart for $number {
             fn take_from(rest: &mut &[u8]) -> Result<Self, KeyError> {
                 let (is_negative, amount, after) = split_integer(rest)?;
-                // The amount of the lowest number is one more than that of the highest.
+                // The minimum value's magnitude is one greater than the maximum value.
                 let number = match is_negative {
                     true => 0i64.checked_sub_unsigned(amount).and_then(|n| n.try_into().ok()),
                     false => amount.try_into().ok(),

@@ -1,11 +1,12 @@
-//! Write a function of Aspen: a WIT world with typed exports, and Rust that implements it.
+//! The SDK for writing Aspen functions: define a WIT world with typed exports and implement it in
+//! Rust.
 //!
-//! Promises that the same source runs as WebAssembly inside the state machine and natively in unit
-//! tests, where [`testing::Harness`] stands for the shard. In WebAssembly this crate also sets a small
-//! allocator that fits a program which lives for one call.
+//! Guarantees that the same source runs as WebAssembly in the state machine and natively in unit
+//! tests, where [`testing::Harness`] emulates the shard. In WebAssembly, this crate also installs a
+//! small allocator designed for single-call instances.
 //!
-//! Leaves out everything that replicas could see differently: no clock, randomness, files. Keep
-//! data in `BTreeMap`: the order of a `HashMap` changes between builds.
+//! Out of scope: anything that could differ between replicas, such as the system clock, system
+//! randomness and files. Use `BTreeMap`, because `HashMap` order changes between builds.
 //!
 //! ```ignore
 //! // wit/counter.wit:
@@ -28,15 +29,15 @@
 //! aspen_guest::export!(Counter);
 //! ```
 //!
-//! An `Err` throws the call's writes away and goes to the caller. A panic throws them away too; its text and
-//! place go to the caller and to `aspen logs`.
+//! Returning `Err` discards the call's writes and passes the error to the caller. A panic also
+//! discards them; its message and location are reported to the caller and in `aspen logs`.
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
+//! Modules in dependency order; each may import only earlier ones:
 //! - `cbor`: the record format
-//! - `value`, `record`, `keys`, `prefix`: the data: typed values, records, composite keys
-//! - `testing`: a shard in memory, for tests
-//! - `imports`: the host functions: the node's, or those of `testing`
-//! - `range`, `store`, `context`, `random`: the functions that a function calls
+//! - `value`, `record`, `keys`, `prefix`: typed values, records and composite keys
+//! - `testing`: an in-memory shard for tests
+//! - `imports`: host functions, provided by the node or by `testing`
+//! - `range`, `store`, `context`, `random`: the API available to functions
 //! - `alloc`, `panic`: the allocator and the panic hook in WebAssembly
 
 mod cbor;
@@ -71,10 +72,11 @@ mod panic;
 #[doc(hidden)]
 pub use wit_bindgen;
 
-/// Reads a WIT world and makes the trait `Guest` with one function per export.
+/// Generates a `Guest` trait from a WIT world, with one function per export.
 ///
-/// The symbols of the exports begin with `cm32p2||`, which component tools take off again. Without the prefix
-/// an export named `fmod`, `round` or `memcpy` would be called wherever compiled code needs that function.
+/// Export symbols are prefixed with `cm32p2||`, which the component tools strip. Without the
+/// prefix, an export named `fmod`, `round` or `memcpy` would override the library function of that
+/// name.
 ///
 /// Takes the options of `wit_bindgen::generate!`; `world` and `path` are usually enough. The world
 /// needs only its own exports: the imports of `aspen:function` come with this crate.
@@ -133,8 +135,8 @@ macro_rules! bitflags {
     };
 }
 
-/// Exports a type that implements `Guest`. A native build only checks that the type does: there an export
-/// named `open` would replace that of the C library.
+/// Exports a type that implements `Guest`. Native builds only check the trait bound, because an
+/// export named `open` would override the C library's.
 #[macro_export]
 macro_rules! export {
     ($function:ident) => {
@@ -142,7 +144,7 @@ macro_rules! export {
         export_wasm!($function);
 
         #[cfg(target_arch = "wasm32")]
-        $crate::chance_for_getrandom!();
+        $crate::seed_getrandom!();
 
         #[cfg(not(target_arch = "wasm32"))]
         const _: () = {

@@ -1,13 +1,13 @@
-//! The panic hook in WebAssembly: the text and the place of a panic become the last log line of the call.
+//! The WebAssembly panic hook, which logs a panic's message and location as the call's last line.
 //!
-//! Promises a line that begins as the host expects it of the cause of a fault. The hook is set before the first
-//! function runs. In a native test the panic itself reaches the test.
+//! Guarantees that the line has the prefix by which the host recognizes the cause of a fault. The
+//! hook is installed before any function runs. In native tests, the panic propagates to the test.
 
 use std::panic::{self, PanicHookInfo};
 
 use crate::imports;
 
-/// Is called by the bindings of `wit-bindgen` before an export runs, as a constructor of the program.
+/// A static constructor, called by the `wit-bindgen` bindings before an export runs.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static SET_HOOK: extern "C" fn() = set_hook;
@@ -17,8 +17,8 @@ extern "C" fn set_hook() {
 }
 
 fn log_panic(info: &PanicHookInfo<'_>) {
-    // `assert_eq` has its values in further lines.
-    let text = info.payload_as_str().unwrap_or("a value that is no text").replace('\n', ";");
+    // `assert_eq` prints its values on separate lines.
+    let text = info.payload_as_str().unwrap_or("a value that is not text").replace('\n', ";");
     match info.location() {
         Some(place) => imports::log(&format!("failed: panicked at {place}: {text}")),
         None => imports::log(&format!("failed: panicked: {text}")),

@@ -1,14 +1,14 @@
-//! Chance that every replica draws alike, from the seed of the log entry.
+//! Deterministic randomness derived from the log entry's seed, identical on every replica.
 //!
-//! Promises other bytes at each draw of a call, and others in each call: each entry has its own
-//! seed, and its time counts too. `rand`, `uuid` and everything else that takes its chance from the
-//! crate `getrandom` works in a function: `aspen build` sees that the function links that crate,
-//! and [`fill`] answers. In a native test that crate asks the operating system instead. Leaves out
-//! secrets: who can read the log can compute these bytes.
+//! Guarantees different bytes for each draw and each call: every entry has its own seed, and its
+//! timestamp is mixed in. `rand`, `uuid` and other users of `getrandom` work in functions, because
+//! `aspen build` detects that crate and routes it to [`fill`]. In native tests, `getrandom` uses
+//! the operating system instead. Out of scope: secrets, since anyone who can read the log can
+//! compute these bytes.
 
 use crate::{context, imports};
 
-/// Fills `bytes` with chance.
+/// Fills `bytes` with pseudorandom data.
 pub fn fill(bytes: &mut [u8]) {
     let (seed, time) = (context::seed(), context::time_ms());
     for part in bytes.chunks_mut(size_of::<u64>()) {
@@ -17,23 +17,23 @@ pub fn fill(bytes: &mut [u8]) {
     }
 }
 
-/// The step of SplitMix64, which makes neighbouring numbers differ in half of their bits.
+/// The SplitMix64 increment, which makes consecutive states differ in half their bits.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Mixes the bits of a number, as SplitMix64 does. No two numbers give the same.
+/// The SplitMix64 mixing function. Distinct inputs produce distinct outputs.
 fn mix(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ (number >> 31)
 }
 
-/// The functions that `getrandom` calls if it has no source of its own. They are made in the function's
-/// crate, and only for the versions that it links: `aspen build` says which.
+/// Defines custom `getrandom` backends in the function's crate, only for the linked versions that
+/// `aspen build` detects.
 #[doc(hidden)]
 #[macro_export]
-macro_rules! chance_for_getrandom {
+macro_rules! seed_getrandom {
     () => {
-        /// Versions from 0.3 on. They read the result as an error's number, and 0 as none.
+        /// For versions 0.3 and later, which treat the result as an error code (0 is success).
         #[cfg(aspen_getrandom = "0.3")]
         #[unsafe(no_mangle)]
         unsafe extern "Rust" fn __getrandom_v03_custom(
@@ -55,13 +55,13 @@ macro_rules! chance_for_getrandom {
     };
 }
 
-/// Fills memory that may not hold anything yet.
+/// Fills possibly uninitialized memory.
 ///
 /// # Safety
 /// `to` must be valid for writes of `bytes` bytes.
 #[doc(hidden)]
 pub unsafe fn fill_raw(to: *mut u8, bytes: usize) {
-    // SAFETY: the caller promises memory that can be written; zeros make it readable.
+    // SAFETY: the caller guarantees that the memory is writable; zeroing initializes it.
     let bytes = unsafe {
         to.write_bytes(0, bytes);
         core::slice::from_raw_parts_mut(to, bytes)
@@ -76,7 +76,7 @@ mod tests {
     use crate::testing::Harness;
 
     #[test]
-    fn chance_follows_from_the_entry_alone() {
+    fn randomness_follows_from_the_entry_alone() {
         let drawn = |shard: &mut Harness| {
             shard.run(|| {
                 let mut bytes = [[0; 16]; 2];

@@ -1,12 +1,11 @@
-//! An iterator over a range of keys that fetches pages as it goes.
+//! An iterator over a key range that fetches pages on demand.
 //!
-//! Promises to give each key once and in order, from either end, as the key is at that moment: it sees a
-//! write of this call ahead of it, and not one behind it. So a loop may delete or change the keys that it
-//! was given, or any others.
-//! The first page is small and each next one twice as long, so that taking one key costs little and
-//! reading all of them costs few host calls. Only a write to keys that were fetched and not yet given
-//! makes it fetch again.
-//! Leaves out a bound: a loop over data that grows needs `take(n)`, for fuel is limited.
+//! Guarantees that each key is yielded once, in order from either end, with its current value. The
+//! iterator sees this call's writes ahead of its position but not behind it, so a loop may modify
+//! or delete any key. Pages start small and double in size, so reading one key is cheap and reading
+//! all keys takes few host calls. It refetches only after a write among keys fetched but not yet
+//! yielded. Out of scope: bounding the iteration. Fuel is limited, so use `take(n)` on data that
+//! grows.
 
 use std::cell::{Cell, RefCell};
 use std::vec::IntoIter;
@@ -14,31 +13,31 @@ use std::vec::IntoIter;
 use crate::imports;
 use crate::record::{Item, Page};
 
-/// Keys of the first page.
+/// Size of the first page, in keys.
 const PAGE_FIRST: u32 = 4;
-/// Keys of the longest page: the limit of a scan.
+/// Maximum page size, equal to the scan limit.
 const PAGE_MAX: u32 = 1000;
 
-/// The keys of a range, from its start, or with `rev()` from its end.
+/// An iterator over a key range. Use `rev()` to iterate in reverse.
 #[derive(Debug)]
 pub struct Range {
-    /// The first key not given from the front.
+    /// The first key not yet yielded from the front.
     start: Vec<u8>,
-    /// The first key beyond; with `None` the range has no end.
+    /// The exclusive upper bound, or `None` if unbounded.
     end: Option<Vec<u8>>,
     front: Ahead,
     back: Ahead,
-    /// Keys of `WRITTEN` that the range has looked at.
+    /// Number of keys in `WRITTEN` that this range has checked.
     seen: usize,
 }
 
-/// The keys that were fetched and not yet given, in their order.
+/// Keys fetched but not yet yielded, in order.
 #[derive(Debug)]
 struct Ahead {
     items: IntoIter<Item>,
-    /// The keys reach to the other end of the range.
+    /// True if the keys extend to the other end of the range.
     is_whole: bool,
-    /// Keys of the next page.
+    /// Size of the next page.
     limit: u32,
 }
 
@@ -48,7 +47,7 @@ thread_local! {
     static WRITTEN: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Tells all ranges that the call writes this key.
+/// Notifies all ranges that the call is writing this key.
 pub(crate) fn notice(key: &[u8]) {
     if RANGES.get() > 0 {
         WRITTEN.with_borrow_mut(|written| written.push(key.to_vec()));
@@ -62,7 +61,7 @@ impl Range {
         Self { start, end, front: Ahead::new(), back: Ahead::new(), seen }
     }
 
-    /// Forgets the fetched keys if the call has written among them since.
+    /// Discards the fetched keys if the call has since written within their range.
     fn look_at_writes(&mut self) {
         WRITTEN.with_borrow(|written| {
             for key in &written[self.seen..] {
@@ -88,7 +87,7 @@ impl Iterator for Range {
         self.look_at_writes();
         let Self { start, end, front, .. } = self;
         let item = front.next(|limit| imports::scan(start, end.as_deref(), false, limit))?;
-        // The other end may have given it meanwhile.
+        // The other end may already have yielded it.
         let is_left = is_before(&item.key, end.as_deref());
         is_left.then(|| {
             start.clone_from(&item.key);

@@ -1,10 +1,10 @@
-//! The records of the store: a value with its history, a key with its record, a page of keys.
+//! Record types: a versioned value, a key with its record, and a page of keys.
 
 use serde::de::DeserializeOwned;
 
 use crate::value;
 
-/// A value and its history.
+/// A value with its version and revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned {
     /// The bytes that were written last.
@@ -22,16 +22,16 @@ pub struct Versioned {
 pub struct Item {
     /// The bytes of the whole key.
     pub key: Vec<u8>,
-    /// Its value and history.
+    /// The value and its metadata.
     pub record: Versioned,
 }
 
 /// One page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// In order of keys, or against it.
+    /// The items, in ascending or descending key order.
     pub items: Vec<Item>,
-    /// The page was full before the range ended: scan on from the last key.
+    /// True if the page filled before the range ended. Continue scanning from the last key.
     pub more: bool,
 }
 

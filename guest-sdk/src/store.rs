@@ -1,10 +1,9 @@
-//! The keys of the shard that runs the call.
+//! Access to the keys on the shard that runs the call.
 //!
-//! Promises that a call sees its own writes, and nothing of calls that come later. A key is 1 to
-//! 1,024 bytes, a value up to 1 MiB; breaking a limit, or using a key of another shard, ends the
-//! call and keeps nothing that it wrote. Typed values are records ([`put_as`]), JSON
-//! ([`put_json`]), or 8 bytes without a type ([`put_u64`]). The SDKs for Python and TypeScript read
-//! and write all three.
+//! Guarantees that a call sees its own writes and none from later calls. A key is 1 to 1,024 bytes,
+//! a value up to 1 MiB; exceeding a limit or accessing a key on another shard aborts the call and
+//! discards its writes. Typed values are records ([`put_as`]), JSON ([`put_json`]) or 8 untyped
+//! bytes ([`put_u64`]). The Python and TypeScript SDKs read and write all three.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,13 +19,13 @@ pub fn get(key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
     get_versioned(key).map(|found| found.value)
 }
 
-/// Returns the value of a key with its history, if the key exists.
+/// Returns a key's value, version and revisions, if the key exists.
 pub fn get_versioned(key: impl AsRef<[u8]>) -> Option<Versioned> {
     imports::get(key.as_ref())
 }
 
-/// Returns the values of up to 1,024 keys, in the order of the keys. Costs the fuel of one host call, and
-/// the fuel of a [`get`] for each key; it saves the time of the calls between.
+/// Returns the values of up to 1,024 keys, in the order given. Costs the fuel of one host call plus
+/// a [`get`] per key, but is faster than separate calls.
 pub fn get_many(keys: impl IntoIterator<Item: AsRef<[u8]>>) -> Vec<Option<Versioned>> {
     let keys: Vec<Vec<u8>> = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
     imports::get_many(&keys)
@@ -49,13 +48,13 @@ pub fn delete(key: impl AsRef<[u8]>) -> bool {
     imports::delete(key.as_ref())
 }
 
-/// Returns a page of the keys from `start` (included; empty: the first) to `end` (excluded; `None`: the
-/// last), at most `limit` of them and at most 1,000.
+/// Returns a page of keys from `start` (inclusive) to `end` (exclusive), at most `limit` of them
+/// and at most 1,000. An empty `start` or an `end` of `None` is unbounded.
 pub fn scan(start: impl AsRef<[u8]>, end: Option<&[u8]>, limit: u32) -> Page {
     imports::scan(start.as_ref(), end, false, limit)
 }
 
-/// Returns a page as [`scan`] does, from the end of the range to its start.
+/// Like [`scan`], but in reverse order.
 pub fn scan_reverse(start: impl AsRef<[u8]>, end: Option<&[u8]>, limit: u32) -> Page {
     imports::scan(start.as_ref(), end, true, limit)
 }
@@ -66,18 +65,19 @@ pub fn prefix(prefix: impl AsRef<[u8]>, limit: u32) -> Page {
     scan(prefix, end.as_deref(), limit)
 }
 
-/// Returns the keys from `start` (included; empty: the first) to `end` (excluded; `None`: the last), one by
-/// one, from either end. The range must be within one `{tag}`, unless the call is cross-shard.
+/// Returns a double-ended iterator from `start` (inclusive) to `end` (exclusive). An empty `start`
+/// or an `end` of `None` is unbounded. The range must be within one `{tag}` unless the call is
+/// cross-shard.
 pub fn range(start: impl AsRef<[u8]>, end: Option<&[u8]>) -> Range {
     Range::new(start.as_ref().to_vec(), end.map(<[u8]>::to_vec))
 }
 
-/// Returns the keys that begin with `prefix`, one by one, from either end.
+/// Returns a double-ended iterator over the keys that start with `prefix`.
 pub fn prefix_iter(prefix: impl AsRef<[u8]>) -> Range {
     Range::new(prefix.as_ref().to_vec(), prefix_end(prefix.as_ref()))
 }
 
-/// Returns the keys that have the parts of `key` and at least one more, one by one, from either end.
+/// Returns a double-ended iterator over the keys that extend `key` by at least one part.
 pub fn below(key: &Key) -> Range {
     let (start, end) = key.bounds_below();
     Range::new(start, Some(end))
@@ -140,7 +140,7 @@ pub fn get_u64(key: impl AsRef<[u8]>) -> Option<u64> {
     Some(value::number(key.as_ref(), &value))
 }
 
-/// Keeps a number as 8 bytes, little endian.
+/// Stores a number as 8 little-endian bytes.
 pub fn put_u64(key: impl AsRef<[u8]>, number: u64) {
     put(key, number.to_le_bytes());
 }

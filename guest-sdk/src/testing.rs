@@ -1,4 +1,4 @@
-//! A shard in memory, for the tests of a function.
+//! An in-memory shard for testing functions.
 //!
 //! [`Harness::invoke`] runs the built component in the engine of `aspen test`, with the fuel,
 //! memory limits and 32-bit arithmetic of a node. Use it to test exports:
@@ -19,7 +19,8 @@
 //! use aspen_guest::{store, testing::Harness};
 //!
 //! let mut shard = Harness::new().with("{1}/name", "ada");
-//! let greet = || store::get("{1}/name").ok_or("nobody").map(|name| store::put("{1}/greeted", name));
+//! let greet =
+//!     || store::get("{1}/name").ok_or("nobody").map(|name| store::put("{1}/greeted", name));
 //! shard.call(greet).unwrap();
 //! assert_eq!(shard.get("{1}/greeted"), Some(b"ada".to_vec()));
 //! ```

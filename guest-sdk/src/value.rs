@@ -1,4 +1,4 @@
-//! Values as types: 8-byte numbers, records, JSON.
+//! Typed values: 8-byte integers, records and JSON.
 //!
 //! A value that cannot be written or read faithfully ends the call: continuing with a wrong value
 //! would be worse.
@@ -11,32 +11,32 @@ use serde::de::DeserializeOwned;
 
 use crate::cbor;
 
-/// Returns the value of `key`, which is a number of 8 bytes, little endian.
+/// Decodes the value of `key` as an 8-byte little-endian integer.
 #[track_caller]
 pub(crate) fn number(key: &[u8], value: &[u8]) -> u64 {
     let bytes = value.try_into().map_err(|_| "it is not 8 bytes long");
     u64::from_le_bytes(or_fail(bytes, "read", key, "u64"))
 }
 
-/// Returns the value of `key`, which is a record.
+/// Decodes the value of `key` as a record.
 #[track_caller]
 pub(crate) fn from_record<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
     or_fail(cbor::from_bytes(value), "read", key, type_name::<T>())
 }
 
-/// Returns a value for `key` as a record.
+/// Encodes a value for `key` as a record.
 #[track_caller]
 pub(crate) fn to_record<T: Serialize + ?Sized>(key: &[u8], value: &T) -> Vec<u8> {
     or_fail(cbor::to_bytes(value), "write", key, type_name::<T>())
 }
 
-/// Returns the value of `key`, which is JSON.
+/// Decodes the value of `key` as JSON.
 #[track_caller]
 pub(crate) fn from_json<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {
     or_fail(serde_json::from_slice(value), "read", key, type_name::<T>())
 }
 
-/// Returns a value for `key` as JSON.
+/// Encodes a value for `key` as JSON.
 #[track_caller]
 pub(crate) fn to_json<T: Serialize + ?Sized>(key: &[u8], value: &T) -> String {
     or_fail(cbor::check_json(value), "write", key, type_name::<T>());
@@ -51,7 +51,7 @@ fn or_fail<T>(result: Result<T, impl Display>, verb: &str, key: &[u8], name: &st
     }
 }
 
-/// Ends the call. The caller gets the text.
+/// Aborts the call with a message for the caller.
 #[track_caller]
 #[expect(clippy::panic, reason = "a panic ends the call, as `get_as` and `put_as` document")]
 fn fail(verb: &str, key: &[u8], name: &str, why: &dyn Display) -> ! {

@@ -1,4 +1,4 @@
-//! The fault harness finds what it is for, and lets correct clients and functions pass.
+//! Checks that the fault harness detects bugs and passes correct clients and functions.
 
 #![allow(
     clippy::unwrap_used,
@@ -25,7 +25,7 @@ fn deposit() -> Result<u64, String> {
     Ok(balance)
 }
 
-/// Deposits once per request id, which the client makes up: a repeat changes nothing.
+/// An idempotent deposit, keyed by a client-generated request ID.
 fn deposit_once(id: u64) -> Result<(), String> {
     let done = format!("done/{id}");
     if !store::exists(&done) {
@@ -35,7 +35,7 @@ fn deposit_once(id: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Two clients want to deposit three times each; `work` does it once.
+/// Two clients make three deposits each; `work` performs one deposit.
 fn six_deposits<F>(sim: &mut Sim, work: fn(Client, u64) -> F)
 where
     F: Future<Output = ()> + 'static,
@@ -84,7 +84,7 @@ async fn careful(client: Client, id: u64) {
 }
 
 #[test]
-fn client_that_asks_anew_when_it_does_not_know_is_found() {
+fn client_that_asks_again_when_it_does_not_know_is_found() {
     let failure = find(0..300, |sim| six_deposits(sim, careless));
     let failure = failure.expect("a deposit is made twice");
     assert_eq!(*failure.panic.downcast::<&str>().unwrap(), "money from nowhere");

@@ -1,4 +1,5 @@
-//! Composite keys: order, one form, one tag. Random parts, and the vectors of the specification.
+//! Tests composite key ordering, canonical encoding and tags, using random parts and the
+//! specification's vectors.
 
 #![allow(
     clippy::unwrap_used,
@@ -11,7 +12,7 @@
 use aspen_guest::keys::{Key, KeyError, Parts};
 use proptest::prelude::*;
 
-/// A part of any type; its order is the one that the encoding promises.
+/// A part of any type, ordered as the encoding should order it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Any {
     Bytes(Vec<u8>),
@@ -20,7 +21,7 @@ enum Any {
     Flag(bool),
 }
 
-/// Short strings of few letters, so that many are equal or begin alike.
+/// Short strings over a small alphabet, so that many are equal or share a prefix.
 fn any_part() -> impl Strategy<Value = Any> {
     let byte = prop::sample::select(vec![0, 1, b'a', b'{', b'}', 0xfe, 0xff]);
     let letter = prop::sample::select(vec!['\0', '\u{1}', 'a', '{', '}', 'é', '\u{10ffff}']);
@@ -85,7 +86,7 @@ fn read_all(mut parts: Parts) -> Result<Vec<Any>, KeyError> {
     }
 }
 
-/// The tag as the store takes it (`host/core/src/placement/router.rs`).
+/// Extracts the tag as the store does (`host/core/src/placement/router.rs`).
 fn store_tag(key: &[u8]) -> Option<&[u8]> {
     let inside = &key[key.iter().position(|byte| *byte == b'{')? + 1..];
     let close = inside.iter().position(|byte| *byte == b'}')?;
@@ -124,14 +125,14 @@ proptest! {
     }
 
     #[test]
-    fn bytes_are_refused_or_are_the_one_form_of_a_key(bytes in prop::collection::vec(
+    fn bytes_are_refused_or_are_the_one_format_of_a_key(bytes in prop::collection::vec(
         prop_oneof![Just(0u8), Just(0xff), 0x01..=0x02u8, 0x0b..=0x1du8, 0x26..=0x27u8, any::<u8>()],
         0..16,
     )) {
         let raw = [b"{t}", &bytes[..]].concat();
         match read_all(Parts::of(&raw).unwrap().1) {
             Ok(parts) => prop_assert_eq!(key(&parts).as_bytes().to_vec(), raw),
-            // The encoding has room for integers below the lowest i64.
+            // The encoding can represent integers below `i64::MIN`.
             Err(KeyError::Type) => prop_assert!(bytes.contains(&0x0c)),
             Err(error) => prop_assert_eq!(error, KeyError::Malformed),
         }

@@ -1,4 +1,4 @@
-//! The harness against the state machine: the same writes give the same versions and revisions.
+//! Checks that the harness and the state machine assign the same versions and revisions.
 //!
 //! A call's writes reach the state machine as one write per key, in order of keys. Here they are
 //! computed from the steps of the call, and applied as a transaction.
@@ -30,10 +30,10 @@ use proptest::prelude::*;
 /// A put, or a delete, of one of a few keys.
 type Step = (u8, bool);
 
-/// Keys of the test.
+/// Number of keys in the test.
 const KEYS: u8 = 4;
 
-/// Returns the writes that a call of these steps leaves.
+/// Returns the net writes of a call with these steps.
 fn writes(model: &Model, steps: &[Step]) -> Vec<WriteOp> {
     let mut last = BTreeMap::new();
     last.extend(steps.iter().copied());

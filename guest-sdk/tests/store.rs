@@ -1,4 +1,4 @@
-//! Iterators over ranges, against a model that looks at every key each time, and typed values.
+//! Tests range iterators against a brute-force model, and typed values.
 
 #![allow(
     clippy::unwrap_used,
@@ -96,7 +96,7 @@ fn prefix_and_reverse_go_over_many_pages() {
         assert_eq!(store::prefix_iter("p/").rev().nth(2998).unwrap().key, b"p/0001");
         assert_eq!(store::range("", None).count(), 3002);
         assert_eq!(store::range("z", Some(b"a")).count(), 0);
-        // Deleting what was given needs no second look at the rest.
+        // Deleting a key that was already yielded does not trigger a refetch.
         store::prefix_iter("p/").take(1000).for_each(|item| assert!(store::delete(item.key)));
         assert_eq!(store::prefix_iter("p/").next().unwrap().key, b"p/1000");
     });

@@ -1,8 +1,9 @@
 //! Writes the Rust blocks of the pages as modules, which `tests/rust_blocks.rs` includes and runs.
 //!
-//! A block with a `main` or an `example` function becomes a module as it is. The other blocks of a page are the body
-//! of one async function: the first block is in scope of all others, each of which has a scope of its own. Functions
-//! for the cluster (`aspen_guest`) are left out: they are compared with the output of `aspen new`.
+//! A block with a `main` or an `example` function becomes a module as it is. The other blocks of a
+//! page are the body of one async function: the first block is in scope of all others, each of
+//! which has a scope of its own. Functions for the cluster (`aspen_guest`) are left out: they are
+//! compared with the output of `aspen new`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -41,8 +42,8 @@ fn module(page: &str) -> String {
             );
         } else if block.contains("async fn example(client: Client)") {
             whole += &format!(
-                "{block}\npub async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {{ \
-                 example(client).await }}\n"
+                "{block}\npub async fn run(client: Client) -> Result<(), Box<dyn \
+                 std::error::Error>> {{ example(client).await }}\n"
             );
         } else if body.is_empty() {
             body = format!("{block}\n");

@@ -1,5 +1,5 @@
-//! The Rust blocks of the README and of `docs/`, as a package of their own: a change of a page then compiles this
-//! package again, and no other.
+//! The Rust code blocks in the README and `docs/`. They form a separate package, so editing a page
+//! recompiles nothing else.
 //!
-//! `build.rs` takes the blocks out of the pages, `tests/rust_blocks.rs` runs them on a cluster. The shell blocks are
-//! run by `host/aspen/tests/process/documents.rs`.
+//! `build.rs` takes the blocks out of the pages, `tests/rust_blocks.rs` runs them on a cluster. The
+//! shell blocks are run by `host/aspen/tests/process/documents.rs`.

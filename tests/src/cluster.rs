@@ -1,4 +1,4 @@
-//! A real cluster in this process: iroh on loopback, redb and SQLite in a temporary folder.
+//! A real cluster in this process: iroh on loopback, redb and SQLite in a temporary directory.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -13,46 +13,46 @@ use aspen_node::Timing;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-/// The time that anything may take before a test gives up: far above what a slow machine needs.
+/// The test timeout, far longer than even a slow machine needs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A request as a client sends it that knows no time.
+/// Encodes a request from a client that has not seen a timestamp yet.
 pub fn to_node(request: &Request) -> Bytes {
     encode(&Timed { time: Timestamp::default(), message: request })
 }
 
-/// The answer to it.
+/// Decodes a node's response.
 pub fn from_node(answer: &[u8]) -> Response {
     decode::<Timed<Response>>(answer).unwrap().message
 }
 
 /// A cluster whose nodes can be stopped and started one by one.
 pub struct Cluster {
-    /// The folder of everything; deleted at the end.
+    /// The root directory, deleted on drop.
     pub dir: TempDir,
     /// The nodes by number, from 0; `None` while stopped.
     pub servers: Vec<Option<Server>>,
-    /// The timing of every node that is started from now on.
+    /// The timing for subsequently started nodes.
     pub timing: Timing,
 }
 
 impl Cluster {
-    /// Starts this many nodes with one shard.
+    /// Starts a cluster with one shard.
     pub async fn start(nodes: u16) -> Cluster {
         Self::with_timing(nodes, Timing::default()).await
     }
 
-    /// Starts this many nodes with a timing of the test's own.
+    /// Starts a cluster with custom timing.
     pub async fn with_timing(nodes: u16, timing: Timing) -> Cluster {
         Self::with_shards(nodes, 1, timing).await
     }
 
-    /// Starts this many nodes with this many shards.
+    /// Starts a cluster with the given number of shards.
     pub async fn with_shards(nodes: u16, shards: u16, timing: Timing) -> Cluster {
         Self::with_replicas(nodes, shards, 3, timing).await
     }
 
-    /// Starts this many nodes with this many shards, and this many replicas of each.
+    /// Starts a cluster with the given number of shards and replicas per shard.
     pub async fn with_replicas(nodes: u16, shards: u16, replicas: u8, timing: Timing) -> Cluster {
         let dir = tempfile::tempdir().unwrap();
         let (nodes, shards) = (Some(nodes), Some(shards));
@@ -61,27 +61,27 @@ impl Cluster {
         Cluster { dir, servers, timing }
     }
 
-    /// The text of the ticket.
+    /// Returns the ticket as a string.
     pub fn ticket(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("ticket")).unwrap()
     }
 
-    /// A client with the usual time limits.
+    /// Returns a client with the default timeouts.
     pub async fn client(&self) -> Client {
         self.client_with(Options { limit: PATIENCE, ..Options::default() }).await
     }
 
-    /// A client with time limits of the test's own.
+    /// Returns a client with custom timeouts.
     pub async fn client_with(&self, options: Options) -> Client {
         Client::connect_with(&self.ticket().parse().unwrap(), options).await.unwrap()
     }
 
-    /// The folder of a node.
-    pub fn folder(&self, node: usize) -> PathBuf {
+    /// The directory of a node.
+    pub fn directory(&self, node: usize) -> PathBuf {
         self.dir.path().join(format!("node-{}", node + 1))
     }
 
-    /// The number of the node that leads, once one does.
+    /// Waits for a leader and returns its node number.
     pub async fn leader(&self) -> usize {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -106,9 +106,9 @@ impl Cluster {
         self.servers[node] = Some(self.try_start_node(node).await.unwrap());
     }
 
-    /// Starts a stopped node again, or says why not.
+    /// Restarts a stopped node, returning any startup error.
     pub async fn try_start_node(&self, node: usize) -> Result<Server, ServerError> {
-        let bound = BoundServer::open(&self.folder(node), ([127, 0, 0, 1], 0).into()).await?;
+        let bound = BoundServer::open(&self.directory(node), ([127, 0, 0, 1], 0).into()).await?;
         bound.serve(self.timing).await
     }
 
@@ -120,7 +120,7 @@ impl Cluster {
             let running = || self.servers.iter().flatten().map(|server| server.node());
             let all: Vec<_> = running().filter_map(|node| node.shard_status(shard)).collect();
             let last = all.iter().map(|status| status.last).max().unwrap_or_default();
-            // The newest placement map tells the number of replicas.
+            // The newest placement map determines the number of replicas.
             let newest = running().map(|node| node.map()).max_by_key(|map| map.epoch).unwrap();
             let placed = running().filter(|node| newest.placement.hosts(node.id(), shard));
             let is_whole = newest.epoch > 0 && all.len() == placed.count();
@@ -143,7 +143,7 @@ impl Cluster {
     }
 }
 
-/// A moment between two looks at something that has no event to wait for.
+/// Sleeps briefly between polls of a condition that has no event to wait on.
 pub async fn pause() {
     tokio::time::sleep(Duration::from_millis(20)).await;
 }

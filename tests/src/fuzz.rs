@@ -1,7 +1,7 @@
-//! Bytes that nobody meant to send: mutations of good ones, and a measure of the cost of reading them.
+//! Fuzzing helpers that mutate valid inputs and measure the cost of decoding them.
 //!
-//! Promises that mutations come from proptest's choices alone, so a failing input shrinks and is
-//! printed. [`allocated`] counts only if the test's binary has [`Counting`] as its allocator.
+//! Guarantees that all randomness comes from proptest, so a failing input is shrunk and printed.
+//! [`allocated`] works only if the test binary uses [`Counting`] as its allocator.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -9,7 +9,7 @@ use std::cell::Cell;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-/// The system's allocator, which counts the bytes that each thread asks for.
+/// Wraps the system allocator and counts the bytes that each thread allocates.
 pub struct Counting;
 
 thread_local! {
@@ -17,59 +17,59 @@ thread_local! {
 }
 
 fn count(bytes: usize) {
-    // A thread that is about to end counts no more.
+    // Allocations during thread exit are not counted.
     let _ = ASKED_BYTES.try_with(|asked| asked.set(asked.get().wrapping_add(bytes)));
 }
 
-// SAFETY: every call goes to the system's allocator as it is.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         count(bytes);
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { System.realloc(pointer, layout, bytes) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
-/// Returns the bytes that `work` asks the allocator for on this thread, freed or not, and its result.
+/// Returns the total bytes that `work` allocates on this thread, freed or not, and its result.
 pub fn allocated<T>(work: impl FnOnce() -> T) -> (usize, T) {
     let before = ASKED_BYTES.get();
     let result = work();
     (ASKED_BYTES.get().wrapping_sub(before), result)
 }
 
-/// One change of some bytes.
+/// A mutation of a byte string.
 #[derive(Clone, Debug)]
 pub enum Mutation {
-    /// One bit of a byte is another.
+    /// Flips one bit.
     Flip(Index, u8),
-    /// A byte is one of those at which numbers and lengths end.
+    /// Replaces a byte with a boundary value.
     Edge(Index, usize),
-    /// Bytes are missing.
+    /// Removes bytes.
     Remove(Index, usize),
-    /// Bytes are there twice.
+    /// Duplicates bytes.
     Repeat(Index, usize),
-    /// Bytes are there that never were.
+    /// Inserts bytes.
     Insert(Index, Vec<u8>),
-    /// The end is missing.
+    /// Truncates the input.
     Cut(Index),
-    /// A number that is larger than anything, in the form of lengths.
+    /// Injects a huge number, encoded as a length.
     Announce(Index),
 }
 

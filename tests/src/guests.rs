@@ -1,7 +1,7 @@
-//! The example functions as components, built once per run of nextest, else once per test process.
+//! Builds the example components once per nextest run, or once per test process without nextest.
 //!
-//! Keeps the promises of `aspen build`, because it is the same code. Cargo's own lock makes it safe
-//! to use from several test processes at once; the target folder is `target/guests`.
+//! Uses the same code as `aspen build`. Cargo's lock makes it safe to use from concurrent test
+//! processes. The target directory is `target/guests`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ static BUILT: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
 /// The component of `examples/NAME`.
 ///
 /// # Panics
-/// If it cannot be built: the message names the programs to install.
+/// Panics if the build fails. The message lists the tools to install.
 pub fn component(name: &str) -> Vec<u8> {
     let mut built = BUILT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     if let Some(component) = built.get(name) {
@@ -28,10 +28,11 @@ pub fn component(name: &str) -> Vec<u8> {
     component
 }
 
-/// Builds a component, unless another process of this run of nextest has. Cargo takes half a second to find nothing to do.
+/// Builds a component unless another process in this nextest run already has. Even a no-op Cargo
+/// build takes half a second.
 fn build_once(name: &str) -> Vec<u8> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    // The id of the run, then the component.
+    // The file holds the run id followed by the component.
     let kept = root.join(format!("target/guests/{name}.of-run"));
     let run = std::env::var("NEXTEST_RUN_ID").ok();
     if let (Some(run), Ok(bytes)) = (&run, fs::read(&kept))
@@ -45,15 +46,15 @@ fn build_once(name: &str) -> Vec<u8> {
     };
     if let Some(run) = run {
         let own = kept.with_extension(std::process::id().to_string());
-        // Without the file the next process builds too.
+        // If this fails, the next process simply builds again.
         let _ = fs::write(&own, [run.as_bytes(), &component].concat())
             .and_then(|()| fs::rename(own, kept));
     }
     component
 }
 
-/// Gives a new target folder the macros that were compiled for the examples, which saves half a minute. No crate for
-/// WebAssembly is copied.
+/// Copies the examples' compiled macros to a new target directory, which saves half a minute.
+/// WebAssembly crates are not copied.
 pub fn copy_macros(target: &Path) {
     let (macros, half) = (target.join("release"), target.join("release.new"));
     if macros.exists() {
@@ -66,7 +67,7 @@ pub fn copy_macros(target: &Path) {
     lock.lock().unwrap();
     if !macros.exists() {
         fs::create_dir_all(&half).unwrap();
-        // With their times, by which cargo knows that they are fresh.
+        // Preserve the timestamps, which Cargo uses to check freshness.
         let copied =
             Command::new("cp").arg("-pR").arg(examples.join("release/.")).arg(&half).status();
         assert!(copied.unwrap().success());
@@ -74,10 +75,11 @@ pub fn copy_macros(target: &Path) {
     }
 }
 
-/// The same component, larger by a custom section of `size` zeros and eight bytes at its end.
+/// Pads a component with a custom section of `size` zeros plus eight bytes of header.
 pub fn padded(component: &[u8], size: usize) -> Bytes {
     let mut bytes = component.to_vec();
-    // Section 0: its size in five bytes (LEB128), then the length of its name, the name, and the content.
+    // Section 0: its size in five bytes (LEB128), then the length of its name, the name, and the
+    // content.
     let content = (size + 2) as u32;
     let seven = |shift: u32| (content >> shift) as u8 & 0x7f;
     bytes.extend([0, seven(0) | 0x80, seven(7) | 0x80, seven(14) | 0x80, seven(21) | 0x80]);

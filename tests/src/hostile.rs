@@ -1,9 +1,10 @@
-//! Arbitrary well-formed requests of a client with a valid key, for the simulator and for fuzzing.
+//! Generates arbitrary well-formed requests from an authenticated client, for simulation and
+//! fuzzing.
 //!
-//! The client's own keys begin with `{h}` or `h/`, and its names with `h`. It knows the keys
-//! `{v}plain` and `{v}a`, the name `vault`, its component, and the leases of others. Numbers are
-//! small or extreme. It never sends [`SECRET`] or `account/`. Out of scope: changes of the
-//! cluster's members, which would end the test for a client that may make them.
+//! The client's own keys begin with `{h}` or `h/`, and its aliases with `h`. It knows the keys
+//! `{v}plain` and `{v}a`, the alias `vault` and its component, and other clients' leases. Numbers
+//! are either small or extreme. It never sends [`SECRET`] or `account/`. Out of scope: membership
+//! changes, which would end the test if the client were authorized.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ use aspen_core::val::{Val, encode_vals};
 
 use crate::history::Choices;
 
-/// A text in keys and values of others, which the client must never receive.
+/// A string in other clients' keys and values that this client must never receive.
 pub const SECRET: &str = "SECRET";
 
 /// The narrow permissions of the client. `vault` is the example `bank`.
@@ -198,12 +199,12 @@ impl Hostile {
         let first = self.operation(key.clone());
         let shard = first.shard(&self.router).unwrap_or_else(|| self.shard(&key));
         let mut then = vec![first; self.pick(&[1, 1, 1, 1, 1, 1, 2, 2, 40, 1_100])];
-        let is_across = self.choices.below(4) == 0;
-        then.extend(is_across.then(|| self.operation(other)));
+        let is_cross_shard = self.choices.below(4) == 0;
+        then.extend(is_cross_shard.then(|| self.operation(other)));
         let otherwise = self.is_rare().then(|| vec![self.operation(key)]);
         let transact = Transact { reads: self.reads(), then, otherwise, return_values: true };
-        match is_across {
-            true => Request::Across { shard, request: self.id(shard), transact },
+        match is_cross_shard {
+            true => Request::CrossShard { shard, request: self.id(shard), transact },
             false => self.write(shard, Command::Transact(transact)),
         }
     }
@@ -246,8 +247,8 @@ impl Hostile {
             (self.shard(&call.key), self.consistency(), self.is_rare());
         match self.choices.below(6) {
             0 | 1 => self.write(shard, Command::Call(call)),
-            2 => Request::CallAcross { shard, request: self.id(shard), call },
-            3 => Request::QueryPast {
+            2 => Request::CrossShardCall { shard, request: self.id(shard), call },
+            3 => Request::QueryHistorical {
                 query: Query { shard, call, consistency, dry_run },
                 at: self.at(),
             },
@@ -321,7 +322,7 @@ impl Hostile {
                 consistency,
             }),
             5 => Request::OpenView { shard, range },
-            6 => Request::OpenPast { shard, range, at: self.at() },
+            6 => Request::OpenHistorical { shard, range, at: self.at() },
             _ => Request::Passed { shard, range, time },
         }
     }
@@ -358,7 +359,7 @@ impl Hostile {
             Request::Holdings { shard },
             Request::CatalogLog { shard, after: Timestamp::new(number) },
             Request::Verified { shard, index },
-            Request::Rehearse { shard, revision: Revision::new(number), component },
+            Request::ReplayCall { shard, revision: Revision::new(number), component },
             Request::AddSignature { name: name("h0"), signature },
             Request::Audit { kind: AuditKind::Denial, after: number },
             Request::Join { address: "h".into(), version: number as u32, proof },
@@ -377,7 +378,7 @@ impl Hostile {
 /// Checks the response to a client with [`PERMISSIONS`].
 ///
 /// # Panics
-/// If it has bytes of a foreign key or value, or a result computed from one.
+/// Panics if it contains another client's key or value, or a result derived from one.
 pub fn check_response(request: &Request, response: &[u8]) {
     let has = |text: &str| response.windows(text.len()).any(|part| part == text.as_bytes());
     let message = decode::<Timed<Response>>(response).expect("a node answers well").message;
@@ -392,7 +393,8 @@ pub fn check_response(request: &Request, response: &[u8]) {
         Response::Query(reply) => Some(reply.outcome),
         _ => None,
     };
-    // A repeated request id returns the outcome of an earlier request; only `touch` returns nothing.
+    // A repeated request id returns the outcome of an earlier request; only `touch` returns
+    // nothing.
     let has_result = matches!(&outcome, Some(Outcome::Returned { values, .. })
         if *values != encode_vals(&[]).expect("no values are short"));
     assert!(!has_result, "scope: {request:?} is answered with {outcome:?}");

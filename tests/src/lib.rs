@@ -1,16 +1,18 @@
-//! The parts that the tests of the whole system share.
+//! Shared infrastructure for system tests.
 //!
-//! The tests themselves are in `tests/tests`, one file or folder for each area.
+//! The tests themselves are in `tests/tests`, one file or directory for each area.
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
-//! - `fuzz`, `guests`, `serialized`, `share`, `small_disk`, `sweep`, `typed`: inputs and tools, each by itself
-//! - `history`: recording the reads and writes of clients, and checking them for strict serializability
-//! - `hostile`: arbitrary well-formed requests of a client with a valid key
-//! - `cluster`, `lone_node`, `load`: real clusters in this process, and clients at work on them
-//! - `script`: golden scripts on the rules of `aspen-core`
+//! Modules in dependency order; each may import only earlier ones:
+//! - `fuzz`, `guests`, `serialized`, `share`, `small_disk`, `sweep`, `typed`: standalone inputs and
+//!   tools
+//! - `history`: recording the reads and writes of clients, and checking them for strict
+//!   serializability
+//! - `hostile`: arbitrary well-formed requests from an authenticated client
+//! - `cluster`, `lone_node`, `load`: real in-process clusters and load generation
+//! - `script`: golden scripts for the semantics of `aspen-core`
 //! - `sim`: whole clusters in the deterministic simulator
 
-// The simulator's runtime has the name and the interface of tokio.
+// The simulator's runtime is a drop-in replacement for tokio.
 #[cfg(madsim)]
 extern crate madsim_tokio as tokio;
 

@@ -1,11 +1,12 @@
-//! Clients at work on a cluster while a test attacks it, and the judgement of their history.
+//! Generates client load while a test injects faults, and checks the resulting history.
 //!
-//! Every client has a connection and sessions of its own, works on the shared keys of a
-//! [`Workload`], and counts on a key that only it writes. Some give up soon, and some are stopped in
-//! the middle of what they do, so that outcomes stay unknown, of writes that happen and that do not.
+//! Each client has its own connection and sessions, uses the shared keys of a [`Workload`], and
+//! increments a private counter. Some clients time out quickly and some are canceled mid-operation,
+//! which produces unknown outcomes for both applied and unapplied writes.
 //!
-//! Promises that [`Load::finish`] fails if an acknowledged count was lost or done twice, and that
-//! [`must_be_good`] fails if the history is not strictly serializable. Leaves out the attack.
+//! Guarantees that [`Load::finish`] fails if an acknowledged increment was lost or applied twice,
+//! and that [`must_be_good`] fails if the history is not strictly serializable. Out of scope: fault
+//! injection.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,17 +17,17 @@ use tokio::task::JoinSet;
 
 use crate::history::{History, Recorder, Report, Workload, check};
 
-/// The time in which the clients may get nothing done before a test gives up: far above any election.
+/// How long clients may make no progress before the test fails. Far longer than any election.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The temper of a client.
+/// How a client waits for outcomes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Temper {
     /// Waits for an outcome however long that takes.
     Patient,
-    /// Gives up before a new leader is there.
+    /// Times out before a new leader is elected.
     Impatient,
-    /// Is stopped once the others have done a few steps more.
+    /// Is canceled after the other clients complete a few more steps.
     Stopped,
 }
 
@@ -41,16 +42,16 @@ impl Temper {
     }
 }
 
-/// The sums over all clients.
+/// Totals for all clients.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
-    /// Steps, whatever came of them.
+    /// Completed steps, regardless of outcome.
     steps: usize,
-    /// Counts that were acknowledged.
+    /// Acknowledged increments.
     acknowledged: usize,
 }
 
-/// Clients at work.
+/// A set of running clients.
 pub struct Load {
     ticket: Ticket,
     recorder: Recorder,
@@ -60,7 +61,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Lets this many clients begin. Each rests this long after a step.
+    /// Starts the clients. Each one pauses for `rest` after every step.
     pub async fn start(ticket: Ticket, clients: u64, rest: Duration) -> Load {
         let (recorder, progress) = (Recorder::new(1), watch::Sender::default());
         let stop = watch::Sender::new(false);
@@ -76,7 +77,7 @@ impl Load {
         load
     }
 
-    /// Connects with the patience of the patient: what comes later is of the client's own temper.
+    /// Connects with a long timeout. Later requests use the timeouts for `temper`.
     async fn connect(&self, temper: Temper) -> Client {
         let end = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -87,13 +88,13 @@ impl Load {
         }
     }
 
-    /// Waits until the clients have done this many steps more, whatever came of them.
+    /// Waits for `count` more steps, regardless of their outcome.
     pub async fn steps(&self, count: usize) {
         let wanted = self.progress.borrow().steps + count;
         self.wait_for(|progress| progress.steps >= wanted).await;
     }
 
-    /// Waits until this many counts more are acknowledged: the cluster serves.
+    /// Waits for `count` more acknowledged increments, which shows that the cluster is available.
     pub async fn acknowledged(&self, count: usize) {
         let wanted = self.progress.borrow().acknowledged + count;
         self.wait_for(|progress| progress.acknowledged >= wanted).await;
@@ -105,7 +106,8 @@ impl Load {
         assert!(done.is_ok(), "nothing gets done any more: {:?}", *self.progress.borrow());
     }
 
-    /// Lets the clients end, checks their counts, and gives the history. The cluster must serve.
+    /// Stops the clients, checks their counters and returns the history. The cluster must be
+    /// available.
     pub async fn finish(mut self) -> History {
         self.stop.send_replace(true);
         let client = self.connect(Temper::Patient).await;
@@ -116,7 +118,7 @@ impl Load {
             (clients, acknowledged) = (clients + 1, acknowledged + count.acknowledged);
         }
         println!("{clients} clients, {acknowledged} counts acknowledged");
-        // Shows the result of the unknown outcomes.
+        // A final scan resolves the unknown outcomes.
         Workload::new(client.clone(), self.recorder.clone(), clients, 1).scan().await;
         client.close().await;
         self.recorder.history()
@@ -164,7 +166,7 @@ impl Worker {
     }
 }
 
-/// A key that one client alone writes: its version is the number of writes that were applied.
+/// A key with a single writer. Its version is the number of applied writes.
 struct Count {
     key: String,
     acknowledged: u64,
@@ -176,9 +178,10 @@ impl Count {
         Count { key: format!("count/{process}"), acknowledged: 0, unknown: 0 }
     }
 
-    /// Writes once more, and tells whether that was acknowledged.
+    /// Writes the key and returns true if the write was acknowledged.
     async fn up(&mut self, client: &Client) -> bool {
-        // Unknown until the answer is there: this future may be dropped while it waits.
+        // Count the write as unknown until the response arrives, because this future may be
+        // dropped.
         self.unknown += 1;
         let written = client.put(&self.key, (self.acknowledged + self.unknown).to_string()).await;
         let Ok(written) = written else { return false };
@@ -188,7 +191,7 @@ impl Count {
         true
     }
 
-    /// Reads the key when all is over.
+    /// Checks the key at the end of the run.
     async fn check(&self, client: &Client) {
         let found = client.get(&self.key).await.expect("the cluster serves");
         self.must_be_possible(found.map_or(0, |record| record.version.get()));
@@ -201,14 +204,14 @@ impl Count {
     }
 }
 
-/// Checks a history; keeps it in `folder` if it fails, as JSON lines: `text.parse::<History>()`.
+/// Checks a history; keeps it in `directory` if it fails, as JSON lines: `text.parse::<History>()`.
 ///
 /// # Panics
 /// If it is not strictly serializable.
-pub fn must_be_good(folder: &str, name: &str, history: &History) -> Report {
+pub fn must_be_good(directory: &str, name: &str, history: &History) -> Report {
     let report = check(history);
     if !report.is_good() {
-        let path = Path::new(folder).join(format!("{name}.jsonl"));
+        let path = Path::new(directory).join(format!("{name}.jsonl"));
         std::fs::write(&path, history.to_json_lines()).unwrap();
         panic!("history kept in {}: {report}", path.display());
     }

@@ -1,8 +1,8 @@
-//! A node alone over a data folder, as `aspen_node::open_sharded` has it, with a clock that the test sets.
+//! A standalone node, as opened by `aspen_node::open_sharded`, with a test-controlled clock.
 //!
-//! Time does not go on by itself while the clock is behind the entries, so texts can name times; a test that
-//! needs more says `clock.stand(false)`. Promises that [`Store::open`] returns when the whole log is applied.
-//! Leaves out the creation of a folder.
+//! Time does not advance while the clock is behind the entries, so expected output can contain
+//! timestamps. Call `clock.stand(false)` to change this. Guarantees that [`Store::open`] returns
+//! only after the whole log is applied. Out of scope: creating the data directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,9 @@ use aspen_core::ids::{RequestId, SessionId, ShardId};
 use aspen_core::protocol::{Command, Outcome, Request, Response};
 use aspen_functions::Options;
 use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, PeerId, Purpose, Transport};
-use aspen_node::{Clock, Folder, NodeConfig, NodeHandler, ShardedRaftNode, Timing, WasmFunctions};
+use aspen_node::{
+    Clock, Directory, NodeConfig, NodeHandler, ShardedRaftNode, Timing, WasmFunctions,
+};
 use aspen_store::Log;
 use bytes::Bytes;
 
@@ -24,7 +26,7 @@ use crate::cluster::{from_node, pause, to_node};
 pub const SESSION: SessionId = SessionId::new(1);
 pub const SESSION_SHARD: ShardId = ShardId::new(0);
 
-/// Snapshots are this many entries apart: none is made.
+/// A snapshot interval so large that no snapshot is taken.
 pub const NO_SNAPSHOTS: u64 = 100_000;
 
 /// How long the test waits for anything before it gives up.
@@ -35,10 +37,10 @@ pub struct Store {
     pub node: Arc<ShardedRaftNode>,
     pub client: Client,
     pub clock: Clock,
-    _folder: Folder,
+    _directory: Directory,
 }
 
-/// The transport of a node without others.
+/// The transport for a node with no peers.
 struct Alone(PeerAddr);
 
 impl Transport for Alone {
@@ -62,12 +64,12 @@ impl Transport for Alone {
 }
 
 impl Store {
-    /// Opens the folder of a node; its clock begins at `now`, in milliseconds since 1970.
+    /// Opens the directory of a node; its clock begins at `now`, in milliseconds since 1970.
     pub async fn open(path: &Path, now: u64, snapshot_every: u64) -> Store {
-        let folder = Folder::open_existing(path).unwrap();
-        let mut identity = folder.identity().unwrap();
+        let directory = Directory::open_existing(path).unwrap();
+        let mut identity = directory.identity().unwrap();
         identity.clients.push(friend());
-        let log = Log::open(folder.log_file().unwrap(), identity.store()).unwrap();
+        let log = Log::open(directory.log_file().unwrap(), identity.store()).unwrap();
         let functions = Arc::new(WasmFunctions::new(Options::default()).unwrap());
         let timing = Timing {
             heartbeat: Duration::from_millis(100),
@@ -90,20 +92,21 @@ impl Store {
         until("the node leads", async || node.router().all().all(has_all)).await;
         node.founded().await;
         let client = node.client().await.unwrap();
-        Store { node, client, clock, _folder: folder }
+        Store { node, client, clock, _directory: directory }
     }
 
-    /// Lets the clock go on from `now`. Entry time never goes back, whatever the clock says.
+    /// Sets the clock to `now`. Entry time never moves backward, regardless of the clock.
     pub fn set_clock(&self, now: u64) {
         set(&self.clock, now);
     }
 
-    /// Stops the node in good order.
+    /// Shuts down the node gracefully.
     pub async fn close(self) {
         self.node.stop().await;
     }
 
-    /// Asks the node as one client that every build knows, for `client` has another key in each folder.
+    /// Sends a request under a fixed client identity, because `client` has a different key in each
+    /// directory.
     pub async fn ask(&self, request: &Request) -> Response {
         let from = friend();
         let handler = NodeHandler(self.node.clone());
@@ -119,7 +122,7 @@ impl Store {
         }
     }
 
-    /// The outcome of a request of that client's session: the kept one if it was made before.
+    /// Sends a request in that client's session. A duplicate returns the stored outcome.
     pub async fn request(&self, sequence: u64, command: Command) -> Outcome {
         let request = RequestId { session: SESSION, sequence, acknowledged: 1 };
         self.propose(Some(request), command).await

@@ -1,41 +1,42 @@
 //! Golden scripts: blocks of commands, `---`, and the lines that they print.
 //!
-//! Runs on `aspen_core::apply::apply` over `aspen_core::state::Model`: no disk, no network, one clock. A block's
-//! statements (`aspen::txn_text`) are one transaction of session 1. These commands stand among them,
-//! each on a line of its own, done in order:
+//! Scripts run `aspen_core::apply::apply` on `aspen_core::state::Model`, with one clock and no disk
+//! or network. A block's statements (`aspen::txn_text`) form one transaction in session 1. The
+//! following commands may appear among them, one per line, and run in order:
 //!
 //! ```text
-//! shards N             the script has N shards from here on, all empty; `s1/a` is a key of shard 1
-//! clock +500ms         entries from here on are stamped later
-//! tick                 an entry that does nothing, as a leader proposes when something is due
-//! resume 9s            an entry that says that there was no service for 9 s
-//! again                sends the last transaction a second time, under the same request id
-//! show PREFIX          the keys with this prefix, and the revision
-//! leases               the leases with their keys
-//! times N STATEMENT    the statement N times, with 0, 1, ... for each `%n`
-//! quiet                of the block's transactions only the last line is printed
-//! count                the numbers of keys and leases
-//! caller NAME          entries from here on come from this caller; `local`: from the first one
-//! open [N]             opens a session, or N
-//! send S N [ack A]     sends the statements before it as request N of session S; `N..M`: as each of these
-//! sessions             the open sessions
-//! begin tN             begins an attempt at the statements before it, across shards
-//! deliver tN MESSAGE   a message of the attempt arrives; without MESSAGE: the first one
-//! repeat tN MESSAGE    a message arrives, and will arrive again
-//! lose tN MESSAGE      a message gets lost, or its answer does
-//! run tN               all messages arrive, in order
-//! crash tN             the driver of the attempt ends; its messages are still on their way
-//! retry tN as tM       another attempt at the same request
-//! conclude tN          proposes the outcome that the attempt found as the answer of its request
-//! sweep                leaders end the attempts that nobody drives
-//! locks                the locks and the decisions
-//! upload NAME TEXT     stores TEXT as a component; see `script/names.rs` for all about names
-//! schedule NAME ...    see `script/schedules.rs`
-//! changes              the change log; see `script/changes.rs`
-//! found N shards ...   a placement map; see `script/placement.rs`
+//! shards N           resets to N empty shards; `s1/a` is a key on shard 1
+//! clock +500ms       advances the clock for subsequent entries
+//! tick               applies a no-op entry, as a leader does when something is due
+//! resume 9s          applies an entry that reports a 9 s outage
+//! again              resends the last transaction with the same request id
+//! show PREFIX        prints the keys with this prefix, and the revision
+//! leases             prints the leases and their keys
+//! times N STATEMENT  repeats the statement N times, replacing `%n` with 0, 1, ...
+//! quiet              prints only the last line of the block's transactions
+//! count              prints the number of keys and leases
+//! caller NAME        sets the caller of subsequent entries; `local` is the initial one
+//! open [N]           opens one or N sessions
+//! send S N [ack A]   sends the preceding statements as request N (or `N..M`) of session S
+//! sessions           prints the open sessions
+//! begin tN           begins a cross-shard attempt with the preceding statements
+//! deliver tN MESSAGE delivers one of the attempt's messages (default: the first)
+//! repeat tN MESSAGE  delivers a message and keeps it for redelivery
+//! lose tN MESSAGE    drops a message or its response
+//! run tN             delivers all messages in order
+//! crash tN           crashes the attempt's driver; its messages remain in flight
+//! retry tN as tM     begins another attempt at the same request
+//! conclude tN        proposes the attempt's outcome as the result of its request
+//! sweep              makes leaders resolve abandoned attempts
+//! locks              prints the locks and decisions
+//! upload NAME TEXT   stores TEXT as a component; see `script/names.rs` for aliases
+//! schedule NAME ...  see `script/schedules.rs`
+//! changes            prints the change log; see `script/changes.rs`
+//! found N shards ... creates a placement map; see `script/placement.rs`
 //! ```
 //!
-//! In a statement `%bytes:N` stands for N bytes `x`. Form of the files as in goldenscript (E. Grinaker).
+//! In a statement, `%bytes:N` expands to N `x` bytes. The file format follows goldenscript (E.
+//! Grinaker).
 
 mod words;
 
@@ -44,7 +45,7 @@ mod world;
 
 mod print;
 
-mod across;
+mod cross_shard;
 mod changes;
 mod names;
 mod placement;
@@ -57,7 +58,7 @@ use aspen_core::ids::Timestamp;
 use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{ScheduledRun, State};
 
-use crate::script::across::Attempts;
+use crate::script::cross_shard::Attempts;
 use crate::script::placement::Cluster;
 use crate::script::print::print;
 use crate::script::transactions::Transactions;
@@ -66,7 +67,7 @@ use crate::script::world::World;
 
 const SEPARATOR: &str = "---";
 
-/// Returns the script with the outputs that its commands have now.
+/// Runs a script and returns it with the actual output filled in.
 pub fn run(script: &str) -> String {
     let mut runner = Runner::new(1);
     let mut written = String::new();
@@ -124,7 +125,7 @@ impl Runner {
         if output.is_empty() { vec!["ok".into()] } else { output }
     }
 
-    /// Does the statements as one transaction.
+    /// Executes the statements as one transaction.
     fn transact(&mut self, statements: &mut String) -> Vec<String> {
         let mut lines = self.transactions.run(&mut self.world, &std::mem::take(statements));
         if self.is_quiet {
@@ -133,8 +134,8 @@ impl Runner {
         lines
     }
 
-    /// Does a command; none if the word is no command. Statements before it are a transaction of their
-    /// own, but for those commands that take the statements.
+    /// Executes a command, or returns `None` if `word` is not one. Preceding statements run as a
+    /// separate transaction unless the command consumes them.
     fn command(&mut self, word: &str, rest: &str, statements: &mut String) -> Option<Vec<String>> {
         match word {
             "begin" => {
@@ -169,8 +170,8 @@ impl Runner {
             "open" => sessions::open(world, rest),
             "sessions" => sessions::sessions(world),
             "retry" => self.attempts.retry(world, rest),
-            "sweep" => across::sweep(world),
-            "locks" => across::locks(world),
+            "sweep" => cross_shard::sweep(world),
+            "locks" => cross_shard::locks(world),
             "names" => names::names(world),
             "means" => names::means(world, rest),
             "share" => names::share(world, rest),
@@ -184,7 +185,7 @@ impl Runner {
             "found" => self.found(rest),
             "map" | "arrive" | "down" | "up" | "add-node" | "remove-node" | "move"
             | "rebalance" => self.of_cluster(word, rest),
-            _ => self.attempts.go_on(world, word, rest),
+            _ => self.attempts.proceed(world, word, rest),
         });
         Some(lines)
     }
@@ -207,7 +208,7 @@ impl Runner {
     }
 }
 
-/// Every command but those that take the statements before them.
+/// All commands except those that consume the preceding statements.
 const COMMANDS: [&str; 44] = [
     "quiet",
     "count",

@@ -1,8 +1,9 @@
-//! The names of a serialized type, in their order: the variants of an enum, or the fields of a struct.
+//! The names of a serialized type, in their order: the variants of an enum, or the fields of a
+//! struct.
 //!
-//! The order is the form: postcard writes the number of a variant, and fields one after the other.
-//! Promises that nothing is left out: serde's derived code hands its whole list to the deserializer.
-//! Leaves out the fields of variants; golden vectors pin those.
+//! The order defines the format, because postcard writes variant indexes and consecutive fields.
+//! The list is guaranteed to be complete, since serde's derived code passes all names to the
+//! deserializer. Out of scope: variant fields, which are pinned by golden vectors.
 
 use std::fmt;
 
@@ -14,10 +15,10 @@ pub fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     T::deserialize(Probe).err().map_or(&[], |Names(names)| names)
 }
 
-/// Takes the names, and reads nothing.
+/// A deserializer that only captures the names.
 struct Probe;
 
-/// The end of every reading: the names, as an error.
+/// The error that aborts deserialization and carries the names.
 #[derive(Debug)]
 struct Names(&'static [&'static str]);
 

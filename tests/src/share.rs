@@ -1,27 +1,28 @@
-//! The share of a run: seeds and planted defects are divided among several runs.
+//! Partitions seeds and injected bugs among several test runs.
 //!
-//! Promises that the shares of [`SHARES`] commits in a row are everything, each seed and defect once,
-//! and that a commit always takes the same share, so that a failed seed is run again by the same command.
-//! Leaves out the seeds and defects that are divided: `tests/tests/simulation.rs`. `make test-all` takes
-//! everything at once.
+//! Guarantees that [`SHARES`] consecutive commits cover each seed and bug exactly once, and that a
+//! commit always gets the same share, so the same command reruns a failed seed. Out of scope: the
+//! list of seeds and bugs (`tests/tests/simulation.rs`). `make test-all` runs all shares.
 
 use std::fmt;
 use std::ops::Range;
 use std::process::Command;
 use std::str::FromStr;
 
-/// Runs that it takes to run everything. Twelve: a run then takes a minute or two for seeds, and one of each scenario.
+/// The number of runs needed to cover everything. With twelve, each run spends a minute or two on
+/// seeds and runs each scenario once.
 pub const SHARES: u64 = 12;
 
-/// The variable of the environment that names the share: `2/3` is the second of three, `1/1` everything.
+/// The environment variable that selects the share: `2/3` is the second of three, and `1/1` is
+/// everything.
 const VARIABLE: &str = "ASPEN_SHARE";
 
 /// One of several equal parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// The place among all parts, from 0.
+    /// The zero-based index of this part.
     index: u64,
-    /// The number of all parts.
+    /// The total number of parts.
     of: u64,
 }
 
@@ -29,7 +30,7 @@ impl Share {
     /// Everything.
     pub const ALL: Share = Share { index: 0, of: 1 };
 
-    /// Returns the share that the environment names, else that of the commit that is checked out.
+    /// Returns the share selected by the environment or, by default, by the current commit.
     ///
     /// # Panics
     /// If `ASPEN_SHARE` is set and is not of the form `k/n`.
@@ -40,24 +41,25 @@ impl Share {
         }
     }
 
-    /// Returns the share of the commit that has so many before it, itself included.
+    /// Returns the share for a history of `commits` commits.
     fn of_commit(commits: u64) -> Share {
         Share { index: commits % SHARES, of: SHARES }
     }
 
-    /// Returns this share of a range: neighbours, as many as the other shares have, or one fewer or more.
+    /// Returns this share's contiguous part of a range. Part sizes differ by at most one.
     pub fn range(self, all: Range<u64>) -> Range<u64> {
         let count = all.end - all.start;
         let start = |index: u64| all.start + count * index / self.of;
         start(self.index)..start(self.index + 1)
     }
 
-    /// Returns true if the part at `place` of a list belongs to this share.
+    /// Returns true if the list item at index `place` belongs to this share.
     pub fn has(self, place: usize) -> bool {
         place as u64 % self.of == self.index
     }
 
-    /// Returns the assignment that makes `make test` and `cargo sim-test` take this share: `ASPEN_SHARE=2/3`.
+    /// Returns the assignment that makes `make test` and `cargo sim-test` take this share:
+    /// `ASPEN_SHARE=2/3`.
     pub fn variable(self) -> String {
         format!("{VARIABLE}={self}")
     }
@@ -84,8 +86,8 @@ impl FromStr for Share {
     }
 }
 
-/// Returns how many commits led here, a merge counted as one. `None` without git or with a history
-/// that is cut off: then no number is known that grows by one with every commit.
+/// Returns the number of commits in the history, counting a merge as one. Returns `None` without
+/// git or in a shallow clone, where no reliable count exists.
 fn commits() -> Option<u64> {
     let git = |args: &[&str]| {
         let output =
@@ -113,7 +115,7 @@ mod tests {
         }
         for place in 0..14 {
             let takers = (900..900 + SHARES).filter(|n| Share::of_commit(*n).has(place));
-            assert_eq!(takers.count(), 1, "defect {place}");
+            assert_eq!(takers.count(), 1, "bug {place}");
         }
     }
 

@@ -1,15 +1,15 @@
-//! The simulation: a whole cluster with its clients in one thread, decided by one number.
+//! Deterministic, single-threaded simulation of a cluster and its clients.
 //!
-//! The node, storage, functions and client are the ones of production, built with `--cfg madsim`
-//! (`cargo sim`): time, chance, tasks and messages are madsim's. Promises that a seed decides a run
-//! down to the bytes on the wire. The seams of the product, where the simulation stands:
+//! Runs the production node, storage, function and client code, built with `--cfg madsim`
+//! (`cargo sim`) so that madsim controls time, randomness, tasks and messages. Guarantees that the
+//! seed determines a run down to the bytes on the wire. The simulator hooks in at these points:
 //!
 //! - `store/runtime`: the async runtime, and workers as tasks instead of threads;
 //! - the `Transport` ([`SimTransport`]);
 //! - the log's `StorageBackend` ([`SimDisk`]), and how long commits of the log take;
 //! - `store/files/sim_files`: copies of the state's files as they were synced, for power failures;
 //! - `aspen_node::Clock`, which can be wrong; compilation on the calling thread;
-//! - `core/defect`: mistakes that can be planted.
+//! - `core/bug`: injectable bugs.
 //!
 //! ```text
 //! seed -> plan: cluster, network, workloads, faults (plan.rs)
@@ -18,8 +18,8 @@
 //!      -> invariants (invariants/), all the time and at the end
 //! ```
 //!
-//! Leaves out iroh, torn writes of SQLite's files, names of files that were not synced.
-//! Start reading at `run.rs`; `docs/testing.md` says how to use it.
+//! Out of scope: iroh, torn writes to SQLite files, and unsynced directory entries. Start reading
+//! at `run.rs`, and see `docs/testing.md` for usage.
 
 mod addresses;
 mod boot;
@@ -29,7 +29,7 @@ mod disk;
 mod diverge;
 mod fault_kind;
 mod faults;
-mod folders;
+mod directories;
 mod hostile;
 mod operator;
 mod quorum_loss;

@@ -1,16 +1,16 @@
 //! A disk that a test can fill: a tmpfs of a few megabytes.
 //!
-//! Promises that it is unmounted when it is dropped. Needs the right to mount; without it the caller
-//! gets a sentence that says so, and decides whether that is a failure.
+//! The disk is unmounted on drop. Without permission to mount, the caller gets an error message and
+//! decides whether to fail.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A small file system of its own, unmounted at the end.
+/// A small dedicated file system, unmounted on drop.
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one at an existing folder, or says why that cannot be done here.
+    /// Mounts a disk on an existing directory, or returns why this is not possible.
     pub fn mount(at: &Path, megabytes: u32) -> Result<SmallDisk, String> {
         let size = format!("size={megabytes}m");
         let mut mount = Command::new("mount");
@@ -32,7 +32,7 @@ impl SmallDisk {
         assert!(status.is_ok_and(|status| status.success()), "the disk cannot be resized");
     }
 
-    /// Returns the folder where the disk is mounted.
+    /// Returns the directory where the disk is mounted.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -40,7 +40,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // A leftover mount harms nobody but says so by itself in the next run.
+        // A leftover mount is harmless and shows up in the next run.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
 }

@@ -1,7 +1,7 @@
 //! Many seeds, one process each, on all cores.
 //!
-//! A process of its own per seed, so that a seed that fails in a sweep does the same alone. Promises
-//! that every seed is accounted for: it passed, it broke a promise, or it did not end.
+//! Each seed runs in its own process, so a failure reproduces in isolation. Guarantees that every
+//! seed is reported as passed, failed or timed out.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Read, Write};
@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// Limit of one run. A run takes less than a second: one that takes so much longer hangs.
+/// Timeout for one run. Runs normally take under a second, so exceeding it indicates a hang.
 const RUN_LIMIT: Duration = Duration::from_secs(180);
 
-/// Time between two lines of progress where the output is no terminal.
+/// Interval between progress lines when the output is not a terminal.
 const PROGRESS_EVERY: Duration = Duration::from_secs(20);
 
 /// The last line that one run prints, as JSON.
@@ -28,9 +28,9 @@ pub struct Summary {
     pub trace: String,
     /// Messages sent.
     pub messages: u64,
-    /// Duration by the simulated clock, in milliseconds.
+    /// Simulated duration in milliseconds.
     pub simulated_ms: u64,
-    /// Duration by the real clock, in milliseconds.
+    /// Wall-clock duration in milliseconds.
     pub real_ms: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
@@ -40,7 +40,7 @@ pub struct Summary {
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub seed: u64,
-    /// Its error output: the promise that is broken.
+    /// Its error output, which names the violated guarantee.
     pub what: String,
 }
 
@@ -57,7 +57,7 @@ pub struct SweepReport {
     pub took: Duration,
 }
 
-/// A sweep before it runs.
+/// The configuration of a sweep.
 #[derive(Clone, Debug)]
 pub struct Sweep {
     /// The program that runs one seed; the seed becomes its last argument.
@@ -65,9 +65,9 @@ pub struct Sweep {
     /// Its arguments before the seed.
     pub args: Vec<String>,
     pub seeds: std::ops::Range<u64>,
-    /// Processes at a time.
+    /// Number of concurrent processes.
     pub jobs: usize,
-    /// True if the first failure ends the sweep.
+    /// True if the sweep stops at the first failure.
     pub stops_at_failure: bool,
     /// True if progress is shown.
     pub is_shown: bool,
@@ -144,7 +144,7 @@ impl Sweep {
             60.0 * rate
         );
         let mut out = io::stderr();
-        // A sweep goes on if its progress cannot be shown.
+        // Failing to print progress does not stop the sweep.
         let _ = match is_terminal {
             true => write!(out, "\r{line}   "),
             false => writeln!(out, "{line}"),
@@ -167,13 +167,13 @@ impl Sweep {
     }
 }
 
-/// Waits for a process. Returns true if it ended by itself, and its two outputs.
+/// Waits for a process. Returns whether it exited on its own, and its stdout and stderr.
 fn wait(mut child: Child) -> Result<(bool, String, String), String> {
     let (out, err) = (child.stdout.take(), child.stderr.take());
     let reader = |stream: Option<Box<dyn Read + Send>>| {
         thread::spawn(move || {
             let mut bytes = vec![];
-            // A pipe that breaks has given all its bytes.
+            // A broken pipe has nothing more to read.
             let _ = stream.map(|mut stream| stream.read_to_end(&mut bytes));
             String::from_utf8_lossy(&bytes).into_owned()
         })
@@ -185,7 +185,7 @@ fn wait(mut child: Child) -> Result<(bool, String, String), String> {
         match child.try_wait().map_err(|error| error.to_string())? {
             Some(_) => break true,
             None if started.elapsed() > RUN_LIMIT => {
-                // It may have ended in this moment.
+                // The process may have just exited.
                 let _ = child.kill();
                 let _ = child.wait();
                 break false;
@@ -197,7 +197,7 @@ fn wait(mut child: Child) -> Result<(bool, String, String), String> {
     Ok((is_ended, text(out), text(err)))
 }
 
-/// Returns the line that says which promise is broken.
+/// Returns the line that names the violated guarantee.
 pub fn headline(what: &str) -> String {
     let mut lines = what.lines();
     let panic = lines.find(|line| line.contains("panicked at"));
@@ -218,7 +218,7 @@ impl SweepReport {
     }
 }
 
-/// Returns a new folder, in memory where possible: files of a simulation need no disk.
+/// Returns a new directory, in memory if possible, since simulations do not need a disk.
 pub fn scratch() -> io::Result<tempfile::TempDir> {
     let memory = Path::new("/dev/shm");
     let place = if memory.is_dir() { memory.to_path_buf() } else { std::env::temp_dir() };

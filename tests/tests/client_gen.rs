@@ -17,7 +17,7 @@ fn named(name: &str) -> Options {
     Options { name: Some(name.into()), ..Options::default() }
 }
 
-/// The code without comments, and without what only a component has.
+/// The code without comments or component-specific parts.
 fn code(module: &str) -> Vec<&str> {
     let lines = module.lines().map(str::trim_start);
     let lines = lines.filter(|line| !line.starts_with("//") && !line.is_empty());
@@ -40,7 +40,7 @@ fn client_gen_writes_what_is_checked_in() {
     assert!(uploaded == checked_in, "tests/src/typed/uploaded.rs should be:\n{uploaded}");
 }
 
-/// Tests of the packages, and an example, use these modules, on a cluster and with the checkers of types.
+/// The package tests and an example run these modules against a cluster and type-check them.
 #[test]
 fn client_gen_writes_what_programs_in_other_languages_use() {
     let check = |language, example: &str, file: &str| {
@@ -70,9 +70,9 @@ fn client_gen_makes_the_same_of_wit_and_of_the_component() {
         assert_eq!(of_crate, of_wit);
         let hash = format!("sha256:{}", ComponentHash::of(&bytes));
         assert_eq!(of_component.matches(&hash).count(), 2, "in the header and as a constant");
-        let folder = dir.path().display().to_string();
-        assert!(!of_component.contains(&folder), "no path of this machine");
-        // The description that the cluster would give, against which the client checks.
+        let directory = dir.path().display().to_string();
+        assert!(!of_component.contains(&directory), "no path of this machine");
+        // The manifest that the cluster would return, which the client validates against.
         let manifest = aspen_functions::check(&bytes).unwrap();
         for function in manifest.functions {
             assert!(of_wit.contains(&format!("\"{function}\",")), "{function}");
@@ -105,7 +105,7 @@ fn manifest() -> Manifest {
         params: vec![],
         result: Some(Type::Option(Box::new(Type::Tuple(vec![item, payment])))),
     };
-    // Names that Rust has for something else.
+    // Names that already have a meaning in Rust.
     let own = Type::Variant(vec![("self".into(), None), ("string".into(), Some(Type::String))]);
     let taken = FunctionSignature { name: "result".into(), params: vec![], result: Some(own) };
     let component = ComponentHash::of(b"a component");
@@ -126,7 +126,8 @@ fn client_gen_has_the_types_of_an_interface_that_the_world_uses() {
     let path = dir.path().join("w.wit");
     let text = "package a:b;
         interface shapes { record point { x: u32, y: u32 } type line = list<point>; }
-        world w { use shapes.{point, line as way}; export run: func(at: point, along: way) -> point; }";
+        world w { use shapes.{point, line as way}; export run: func(at: point, along: way) -> \
+        point; }";
     std::fs::write(&path, text).unwrap();
     let module = from_path(&path, &Options::default()).unwrap();
     let once = |text: &str| assert_eq!(module.matches(text).count(), 1, "{text}: {module}");
@@ -159,7 +160,7 @@ fn client_gen_says_what_is_wrong() {
     world("export f: func() -> stream<u8>;", "it uses a future or a stream");
     world("export f: func(m: map<string, u32>);", "it uses a map: use list<tuple<K, V>>");
     world("export f: func(l: list<u8, 4>);", "it uses a list of fixed length");
-    // Each record holds the one before twice: 40 lines of WIT would be 2^40 parts.
+    // Each record contains the previous one twice, so 40 lines of WIT expand to 2^40 parts.
     let twice = |level| format!("record r{} {{ a: r{level}, b: r{level} }}", level + 1);
     let doubled = |levels| (0..levels).map(twice).collect::<Vec<_>>().join(" ");
     let doubled =
@@ -177,7 +178,7 @@ fn client_gen_says_what_is_wrong() {
     check("two.wit", two, world.clone(), "World `z` not found in package `a:b`");
     check("two.wit", two, Options { world: Some("y".into()), ..named("no name") }, "\"no name\"");
     check("two.wit", "package a:b;", Options::default(), "contains no worlds");
-    check("a.wasm", "text", Options::default(), "this is no WebAssembly component");
+    check("a.wasm", "text", Options::default(), "this is not a WebAssembly component");
     check("a.wasm", "\0asm\x01\0\0\0", Options::default(), "a core WebAssembly module");
     let missing = from_path(Path::new("nowhere.wasm"), &world).unwrap_err().to_string();
     assert!(missing.starts_with("cannot read nowhere.wasm: "), "{missing}");

@@ -1,7 +1,7 @@
 //! The example functions as WebAssembly, through `apply`: built, uploaded, called.
 //!
-//! Promises that the same Rust gives the same answers natively and as a component, and that its
-//! calls stay lean. Hostile guests are in the tests of `aspen-functions`.
+//! Checks that the same Rust code returns the same results natively and as a component, and that
+//! calls remain cheap. Hostile guests are tested in `aspen-functions`.
 
 use std::thread;
 
@@ -19,7 +19,7 @@ use aspen_functions::{Level, Options, STACK_BYTES, WasmFunctions, check};
 use aspen_tests::guests::component;
 use bytes::Bytes;
 
-/// A shard of one, applying entries as a replica does.
+/// A single-replica shard that applies entries like a real replica.
 struct Shard {
     functions: WasmFunctions,
     model: Model,
@@ -159,14 +159,14 @@ fn functions_manifest_has_the_types_of_the_world() {
     );
 }
 
-/// The figure behind the design: a lean guest is small and needs little fuel.
+/// The design assumes that a lean guest is small and uses little fuel.
 #[test]
 fn functions_guests_are_lean() {
     let bytes = component("bank");
     assert!(bytes.len() < 64 << 10, "bank has {} bytes", bytes.len());
     let (outcomes, _) = bank(Level::Speed);
     let Outcome::Returned { fuel, .. } = outcomes[2] else { panic!("{:?}", outcomes[2]) };
-    // By the prices since profile 3; 10,000 by those before.
+    // Uses the fuel costs since profile 3; with earlier costs it was 10,000.
     assert!(fuel.get() < 16_000, "a transfer costs {fuel} fuel");
 }
 
@@ -191,7 +191,7 @@ fn functions_same_call_costs_the_same_every_time() {
         profile: aspen_core::ids::ProfileId::FIRST,
     };
     let (functions, model) = (&shard.functions, &shard.model);
-    // Many threads at once share the engine and its pool, and nothing else.
+    // Concurrent threads share only the engine and its pool.
     let calls = || (0..50).map(|_| functions.call(model, &input).unwrap()).collect::<Vec<_>>();
     let results = thread::scope(|scope| {
         let thread = || thread::Builder::new().stack_size(STACK_BYTES);

@@ -1,10 +1,10 @@
-//! Every limit and price that a text repeats is the one of the code.
+//! Checks that every documented limit and price matches the code.
 //!
-//! Texts for people repeat numbers of `limits.rs`, `prices.rs` and others: the WIT file, the SDK, the
-//! documents, the help of the CLI. A phrase below has `{}` in the place of each number, and the numbers.
-//! A phrase of a file must occur there. A phrase of the documents is checked wherever it occurs, so that
-//! documents can be rewritten; a document that words a limit in a new way needs a new phrase here.
-//! Leaves out measured figures, and CHANGELOG.md, which tells of earlier versions.
+//! The WIT file, SDK, documentation and CLI help repeat numbers from `limits.rs`, `prices.rs` and
+//! other files. Each phrase below has a `{}` placeholder per number, and the expected values. A
+//! file's phrases must occur in that file. Documentation phrases are checked wherever they occur,
+//! so pages can be rewritten; new wording for a limit needs a new phrase here. Out of scope:
+//! measured results, and CHANGELOG.md, which describes earlier versions.
 
 #![cfg(not(madsim))]
 
@@ -15,13 +15,13 @@ use aspen_functions::limits::*;
 use aspen_functions::prices::*;
 use aspen_functions::{COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB};
 
-/// A phrase, and its numbers as a text shows them.
+/// A phrase and its formatted numbers.
 type Phrase = (&'static str, Vec<String>);
 
-/// Numbers that the documents have at least, all together.
+/// Minimum count of numbers found across all documents.
 const FOUND_MIN: usize = 80;
 
-/// Shows a number as texts do: `20,000,000`.
+/// Formats a number as in the documentation: `20,000,000`.
 fn n(number: impl TryInto<u64>) -> String {
     let number: u64 = number.try_into().ok().expect("limits are not negative");
     let digits = number.to_string();
@@ -33,7 +33,7 @@ fn utf8(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).expect("digits are ASCII")
 }
 
-/// Shows a number of bytes as texts do: `64 KiB`.
+/// Formats a size as in the documentation: `64 KiB`.
 fn bytes(number: impl TryInto<u64>) -> String {
     let number: u64 = number.try_into().ok().expect("limits are not negative");
     let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
@@ -67,7 +67,7 @@ fn wit() -> Vec<Phrase> {
     ]
 }
 
-/// The phrases of every text that describes the functions of `aspen:function`.
+/// Phrases required in every description of the `aspen:function` functions.
 fn host_functions() -> Vec<Phrase> {
     vec![
         ("values of up to {} keys", vec![n(KEYS_ASKED_MAX)]),
@@ -89,7 +89,7 @@ fn host_log() -> Phrase {
     (phrase, vec![n(LOG_LINES_MAX), n(LOG_LINE_BYTES_MAX)])
 }
 
-/// Texts of one file each, where every phrase must occur.
+/// Individual files and the phrases that each must contain.
 fn files() -> Vec<(&'static str, Vec<Phrase>)> {
     let bindings = [host_functions(), vec![host_scan(), host_log()]].concat();
     let store = vec![
@@ -118,21 +118,21 @@ fn files() -> Vec<(&'static str, Vec<Phrase>)> {
     ]
 }
 
-/// Phrases of the documents and of the CLI's help about functions.
+/// Phrases about functions in the documentation and CLI help.
 fn documents_on_functions() -> Vec<Phrase> {
     vec![
-        ("fuel of a call | {}", vec![n(CALL_FUEL_MAX)]),
-        ("{} and {} per byte for each host call", vec![n(HOST_CALL_FUEL), n(BYTE_FUEL)]),
-        ("a scan {} and {} per key", vec![n(SCAN_FUEL), n(SCAN_ENTRY_FUEL)]),
+        ("fuel per call | {}", vec![n(CALL_FUEL_MAX)]),
+        ("{} per host call plus {} per byte", vec![n(HOST_CALL_FUEL), n(BYTE_FUEL)]),
+        ("{} per scan plus {} per key", vec![n(SCAN_FUEL), n(SCAN_ENTRY_FUEL)]),
         ("{} per value and {} per byte in arguments", vec![n(VALUE_FUEL), n(BYTE_FUEL)]),
-        ("each byte of a `list<u8>` costs {} fuel more", vec![n(SLOW_BYTE_FUEL)]),
+        ("each byte of a `list<u8>` costs {} extra fuel", vec![n(SLOW_BYTE_FUEL)]),
         (
             "beyond {} each page of {} costs {} fuel",
             vec![bytes(FREE_MEMORY_BYTES), bytes(WASM_PAGE_BYTES), n(MEMORY_PAGE_FUEL)],
         ),
         ("| memory | {}, hard", vec![bytes(GUEST_MEMORY_BYTES_MAX)]),
-        ("depth of calls | {} slots", vec![n(GUEST_STACK_SLOTS_MAX)]),
-        ("writes of a call | {} keys, {}", vec![n(TXN_OPS_MAX), bytes(TXN_BYTES_MAX)]),
+        ("call depth | {} slots", vec![n(GUEST_STACK_SLOTS_MAX)]),
+        ("writes per call | {} keys, {}", vec![n(TXN_OPS_MAX), bytes(TXN_BYTES_MAX)]),
         (
             "| component | {}; {} functions, bodies up to {}, {} locals, {} nested blocks",
             vec![
@@ -146,17 +146,17 @@ fn documents_on_functions() -> Vec<Phrase> {
         ("compiling a component | {} s of CPU, {}", compiling(1, 1)),
         ("s of CPU, 1 GiB | {} s of CPU, {} |", compiling(9, 3)),
         (
-            "components, names | {} of each, {} of the components large (below); {} steps of history",
+            "components, aliases | {} of each; {} large components; {} versions per alias",
             vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX), n(ALIAS_HISTORY_MAX)],
         ),
         ("log lines | {} of {} bytes", vec![n(LOG_LINES_MAX), n(LOG_LINE_BYTES_MAX)]),
         (
-            "schedules | {} a shard; arguments up to {}",
+            "schedules | {} per shard; arguments up to {}",
             vec![n(SCHEDULES_MAX), bytes(SCHEDULE_ARGS_BYTES_MAX)],
         ),
-        ("leaves its parts for {} minutes", vec![n(UPLOAD_IDLE_MS / 60_000)]),
+        ("keeps its parts for {} minutes", vec![n(UPLOAD_IDLE_MS / 60_000)]),
         ("the last {} of each shard", vec![bytes(CALL_NOTES_BYTES_MAX)]),
-        ("most {} of the keys that the call looked at", vec![n(QUERY_READS_MAX)]),
+        ("most {} of the keys that the call read", vec![n(QUERY_READS_MAX)]),
         (
             "took more than {} ms of a node's time and {} fuel",
             vec![n(node("HEAVY_TIME")), n(node("HEAVY_FUEL"))],
@@ -164,9 +164,10 @@ fn documents_on_functions() -> Vec<Phrase> {
     ]
 }
 
-/// Phrases of the documents about large components.
+/// Phrases about large components in the documentation.
 fn documents_on_large_components() -> Vec<Phrase> {
-    let large_fuel = "| fuel of a call | {} | {}, of which making the instance takes {}, and {} for each segment of its modules, {} for each element, {} for every {} bytes of data |";
+    let large_fuel = "| fuel per call | {} | {}, of which instantiation uses {} plus {} \
+        per module segment, {} per element and {} per {} bytes of data |";
     let large_functions = "| functions, largest body, nested blocks | {}, {}, {} | {}, {}, {} |";
     vec![
         ("component of more than {} is **large**", vec![bytes(COMPONENT_BYTES_MAX)]),
@@ -179,7 +180,7 @@ fn documents_on_large_components() -> Vec<Phrase> {
                 bytes(UPLOAD_PART_BYTES_MAX),
             ],
         ),
-        ("| on a shard | {} | {} |", vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX)]),
+        ("| components per shard | {} | {} |", vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX)]),
         (
             large_fuel,
             vec![
@@ -219,22 +220,22 @@ fn documents_on_large_components() -> Vec<Phrase> {
             ],
         ),
         (
-            "| depth of calls | {} slots in each module | {} slots, shared",
+            "| call depth | {} slots in each module | {} slots, shared",
             vec![n(GUEST_STACK_SLOTS_MAX), n(LARGE_SHARED_SLOTS)],
         ),
         (
-            "| calls at once in a process | {} | {} |",
+            "| concurrent calls per process | {} | {} |",
             vec![n(CALLS_AT_ONCE_MAX), n(LARGE_CALLS_AT_ONCE_MAX)],
         ),
     ]
 }
 
-/// The limits of a process that compiles, with the factors for a large component (`compile_check.rs`).
+/// The compiler process limits, scaled for a large component (`compile_check.rs`).
 fn compiling(time: u64, memory: u64) -> Vec<String> {
     vec![n(time * COMPILE_CPU_SECONDS), bytes((memory * COMPILE_MEMORY_MIB) << 20)]
 }
 
-/// Phrases of the documents and of the CLI's help about data, transactions and clusters.
+/// Phrases about data, transactions and clusters in the documentation and CLI help.
 fn documents_on_data() -> Vec<Phrase> {
     let factors = || REPLICATION_FACTORS.map(n).to_vec();
     let transaction = || vec![n(TXN_OPS_MAX), bytes(TXN_BYTES_MAX)];
@@ -242,21 +243,21 @@ fn documents_on_data() -> Vec<Phrase> {
         ("| key, value | {}, {} |", vec![bytes(KEY_BYTES_MAX), bytes(VALUE_BYTES_MAX)]),
         ("| {} operations, {}", transaction()),
         ("| {}, {} operations |", vec![bytes(TXN_BYTES_MAX), n(TXN_OPS_MAX)]),
-        ("operations of a transaction (reads and writes) | {} |", vec![n(TXN_OPS_MAX)]),
-        ("keys and values of a transaction | {} |", vec![bytes(TXN_BYTES_MAX)]),
-        ("return, or its conflict | {}:", vec![bytes(RESULTS_BYTES_MAX)]),
-        ("range reads of a transaction pass over | {} |", vec![n(RANGE_READ_KEYS_MAX)]),
-        ("than the last {} removals", vec![n(TOMBSTONES_MAX)]),
-        ("shards of a transaction | {} |", vec![n(TXN_SHARDS_MAX)]),
+        ("operations per transaction (reads and writes) | {} |", vec![n(TXN_OPS_MAX)]),
+        ("keys and values per transaction | {} |", vec![bytes(TXN_BYTES_MAX)]),
+        ("or conflict can return | {}:", vec![bytes(RESULTS_BYTES_MAX)]),
+        ("a transaction's range reads can scan | {} |", vec![n(RANGE_READ_KEYS_MAX)]),
+        ("than the last {} deletions", vec![n(TOMBSTONES_MAX)]),
+        ("shards per transaction | {} |", vec![n(TXN_SHARDS_MAX)]),
         ("may touch up to {} shards", vec![n(TXN_SHARDS_MAX)]),
         ("over up to {} shards of one cluster", vec![n(TXN_SHARDS_MAX)]),
-        ("| keys of a lease | {} |", vec![n(LEASE_KEYS_MAX)]),
-        ("| leases and times to live of a shard | {} |", vec![n(LEASES_MAX)]),
-        ("requests of one client in flight, for each shard | {} |", vec![n(SESSION_WINDOW)]),
+        ("| keys per lease | {} |", vec![n(LEASE_KEYS_MAX)]),
+        ("| leases and TTLs per shard | {} |", vec![n(LEASES_MAX)]),
+        ("in-flight requests per client, per shard | {} |", vec![n(SESSION_WINDOW)]),
         ("an hour, and up to {} of them on each shard", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
-        ("bound on their bytes, {} on each shard", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
+        ("limited to {} per shard by default", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
         ("new cluster has {} shards", vec![n(SHARDS_DEFAULT)]),
-        ("or `--shards` of them (1 to {})", vec![n(SHARDS_MAX)]),
+        ("unless you set `--shards` (1 to {})", vec![n(SHARDS_MAX)]),
         ("cluster has 1 to {} shards", vec![n(SHARDS_MAX)]),
         ("| shards | 1 to {}", vec![n(SHARDS_MAX)]),
         ("Shards of a new cluster (1 to {}) [default: {}]", shards_of_new_cluster()),
@@ -264,21 +265,21 @@ fn documents_on_data() -> Vec<Phrase> {
             "Shards of a new cluster (1 to {}), fixed for life [default: {}]",
             shards_of_new_cluster(),
         ),
-        ("as far as there are nodes [default: {}]", vec![n(REPLICATION_FACTOR_DEFAULT)]),
+        ("limited by the node count [default: {}]", vec![n(REPLICATION_FACTOR_DEFAULT)]),
         ("{}, {} or {} replicas", factors()),
         ("{}, {} or {} of each shard", factors()),
         ("new cluster ({}, {} or {})", factors()),
-        ("| replicas of a shard | {}, {} or {}", factors()),
+        ("| replicas per shard | {}, {} or {}", factors()),
         ("up to {} nodes", vec![n(NODES_MAX)]),
         ("| nodes | {} |", vec![n(NODES_MAX)]),
-        ("client connections of a node | {} |", vec![n(aspen_net::limits::CLIENT_CONNECTIONS_MAX)]),
-        ("consistent scans of a shard at once | {} |", vec![n(node("VIEWS_MAX"))]),
+        ("client connections per node | {} |", vec![n(aspen_net::limits::CLIENT_CONNECTIONS_MAX)]),
+        ("concurrent consistent scans per shard | {} |", vec![n(node("VIEWS_MAX"))]),
         ("at most {} a second", vec![bytes(node("SNAPSHOT_BYTES_PER_SECOND"))]),
-        ("heartbeat every {} ms times", vec![n(node("HEARTBEAT_SHARE"))]),
+        ("heartbeat interval is {} ms times", vec![n(node("HEARTBEAT_SHARE"))]),
     ]
 }
 
-/// Phrases of the documents about the room on the disk, and what is kept there.
+/// Documentation phrases about disk space and retention.
 fn on_disk() -> Vec<Phrase> {
     let store = |name| constant("host/store/src/limits.rs", name);
     let log = node("LOG_BYTES_MAX");
@@ -286,17 +287,17 @@ fn on_disk() -> Vec<Phrase> {
         ("A shard has up to {} quotas", vec![n(QUOTAS_MAX)]),
         ("the last {} signatures", vec![n(SIGNATURES_MAX)]),
         ("the last {} events of each kind", vec![n(AUDIT_EVENTS_MAX)]),
-        ("Above {} different ones", vec![n(node("AUDIT_WAITING_MAX"))]),
-        ("logs of a node together take at most {} and half", vec![bytes(log)]),
+        ("Above {} distinct denials", vec![n(node("AUDIT_WAITING_MAX"))]),
+        ("logs are limited to a total of {} plus half", vec![bytes(log)]),
         (
-            "; {} and {} if that is more",
+            "; {} and {} respectively, if larger",
             vec![bytes(log / node("LOG_SINCE_PART")), bytes(log / node("LOG_KEPT_PART"))],
         ),
         (
-            "as much again or {} of free room, and {} of latest writes",
+            "another S or {} of free space, and {} of recent writes",
             vec![bytes(store("STATE_WASTE_BYTES_MAX")), bytes(store("CHECKPOINT_BYTES"))],
         ),
-        ("twice as much as the logs and {} at most", vec![bytes(store("LOG_WASTE_BYTES_MAX"))]),
+        ("twice the size of the logs plus {}", vec![bytes(store("LOG_WASTE_BYTES_MAX"))]),
     ]
 }
 
@@ -313,7 +314,7 @@ fn read(path: &str) -> String {
     text.unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Returns a limit of the node, which exports none: its number, or milliseconds of a duration.
+/// Returns one of the node's private limits. Durations are in milliseconds.
 fn node(name: &str) -> u64 {
     constant("host/node/src/limits.rs", name)
 }
@@ -335,13 +336,13 @@ fn constant(path: &str, name: &str) -> u64 {
     factor * (number.parse::<u64>().unwrap() << shift.parse::<u32>().unwrap())
 }
 
-/// Returns a text as one line, without the marks of comments.
+/// Joins text into one line and strips comment markers.
 fn one_line(text: &str) -> String {
     let words = text.split_whitespace();
     words.filter(|word| !["//", "///", "//!"].contains(word)).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns the numbers in the places of a phrase that `text` begins with, and the length of it all.
+/// Matches a phrase at the start of `text`. Returns the match length and the captured numbers.
 fn match_phrase<'a>(text: &'a str, phrase: &str) -> Option<(usize, Vec<&'a str>)> {
     let (mut rest, mut numbers) = (text, vec![]);
     for (at, part) in phrase.split("{}").enumerate() {
@@ -355,7 +356,7 @@ fn match_phrase<'a>(text: &'a str, phrase: &str) -> Option<(usize, Vec<&'a str>)
     Some((text.len() - rest.len(), numbers))
 }
 
-/// Returns the number that a text begins with, and its unit of bytes.
+/// Returns the number at the start of `text`, including any size unit.
 fn number(text: &str) -> Option<&str> {
     let end = text.find(|c| !is_of_number(c)).unwrap_or(text.len());
     let digits = text[..end].trim_end_matches(',');
@@ -396,16 +397,16 @@ fn compare(path: &str, text: &str, (phrase, right): &Phrase) -> (usize, Vec<Stri
 
 /// Returns all documents, and the sources that hold the CLI's help.
 fn documents() -> Vec<(String, String)> {
-    let mut folders = ["docs", "examples", "host/aspen/src"].map(PathBuf::from).to_vec();
+    let mut directories = ["docs", "examples", "host/aspen/src"].map(PathBuf::from).to_vec();
     let mut files = ["README.md", "ARCHITECTURE.md"].map(String::from).to_vec();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(root().join(&folder)).unwrap() {
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(root().join(&directory)).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
-            let path = folder.join(&name);
+            let path = directory.join(&name);
             let is_text = name.ends_with(".md") || name.ends_with(".rs");
             let is_foreign = ["target", "node_modules"].contains(&&*name);
             if root().join(&path).is_dir() && !is_foreign {
-                folders.push(path);
+                directories.push(path);
             } else if is_text {
                 files.push(path.display().to_string());
             }
@@ -448,7 +449,7 @@ fn numbers_of_documents_and_help_are_those_of_the_code() {
     assert!(found >= FOUND_MIN, "only {found} numbers are found: the phrases are out of date");
 }
 
-/// The SDK depends on no other crate of Aspen, so its harness has the limits as numbers of its own.
+/// The SDK depends on no other Aspen crate, so its harness duplicates the limits.
 #[test]
 fn numbers_of_the_harness_are_those_of_the_code() {
     let check = |path: &str, name: &str, right: usize| {

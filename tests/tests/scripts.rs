@@ -1,7 +1,7 @@
-//! Golden scripts: every file of `tests/scripts` prints what stands in it.
+//! Checks that every golden script in `tests/scripts` produces its recorded output.
 //!
-//! `UPDATE_SCRIPTS=1 cargo test --workspace --test scripts` rewrites the outputs; read the difference
-//! before it is kept.
+//! `UPDATE_SCRIPTS=1 cargo test --workspace --test scripts` rewrites the outputs; review the diff
+//! before committing.
 
 #![cfg(not(madsim))]
 
@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 
 use aspen_tests::script::run;
 
-/// The folders of `tests/scripts`, each with a test of its own below.
+/// The directories of `tests/scripts`, each with a test of its own below.
 const AREAS: [&str; 8] =
     ["changes", "leases", "names", "placement", "schedules", "sessions", "two_phase", "txn"];
 
-fn files(folder: &str) -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts").join(folder);
+fn files(directory: &str) -> Vec<PathBuf> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts").join(directory);
     let mut files: Vec<PathBuf> =
-        std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files
 }
@@ -30,7 +30,7 @@ fn difference(wanted: &str, got: &str) -> String {
     format!("line {}:\n  wanted: {}\n  got:    {}", at + 1, shown(&wanted), shown(&got))
 }
 
-/// Runs the scripts of an area, of which there are `least` or more.
+/// Runs the scripts in an area, which must have `least` or more.
 fn check(area: &str, least: usize) {
     let update = std::env::var_os("UPDATE_SCRIPTS").is_some();
     let files = files(area);

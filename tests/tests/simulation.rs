@@ -1,11 +1,12 @@
-//! The simulator at work: seeds that pass, bugs of the past, and defects that it must find.
+//! Simulation tests: seed sweeps, regressions and injected bugs.
 //!
-//! Promises that a run takes its share of the seeds and of the defects, another with every commit, and
-//! that it prints the share and the command that takes the same one again (`aspen_tests::share`).
-//! Each seed is a process of its own, of the program `aspen-sim`. In a normal build this file is empty.
+//! Each run takes a share of the seeds and bugs that rotates with every commit, and prints the
+//! command to reproduce it (`aspen_tests::share`). Each seed runs in its own `aspen-sim` process.
+//! In a normal build this file is empty.
 //!
-//! `cargo sim-test --test simulation -- --nocapture`, or `make test-all` with every seed and defect. The
-//! simulation and the replay of a seed: `docs/testing.md`. Long sweeps are `make sim SEEDS=2000`.
+//! `cargo sim-test --test simulation -- --nocapture`, or `make test-all` with every seed and bug.
+//! The simulation and the replay of a seed: `docs/testing.md`. Long sweeps are
+//! `make sim SEEDS=2000`.
 #![cfg(madsim)]
 
 use std::collections::BTreeSet;
@@ -14,28 +15,28 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
 
-use aspen_core::defect::Defect;
+use aspen_core::bug::Bug;
 use aspen_tests::guests::component;
 use aspen_tests::share::Share;
 use aspen_tests::sweep::{Sweep, SweepReport, headline, scratch};
 
 const SIM: &str = env!("CARGO_BIN_EXE_aspen-sim");
 
-/// Seeds of the sweep, of all shares together: more are for `make sim`.
+/// Seeds for the sweep, across all test partitions. Use `make sim` for more.
 const SEEDS: Range<u64> = 1..151;
 
-/// Seeds of each scenario of the past, and of the tests of one mechanism.
+/// Seeds for each regression scenario and single-mechanism test.
 const SCENARIO_SEEDS: Range<u64> = 1..13;
 
-/// Seeds of transactions across shards.
-const ACROSS_SEEDS: Range<u64> = 1..41;
+/// Seeds for cross-shard transactions.
+const CROSS_SHARD_SEEDS: Range<u64> = 1..41;
 
-/// Seeds that a planted defect may take to be found: many times more than the slowest takes, a stale read, which
-/// needs a client that stays with a leader that was cut off.
-const DEFECT_SEEDS: Range<u64> = 1..2_001;
+/// Seed budget for finding an injected bug. It far exceeds what the hardest one needs: a stale
+/// read, which requires a client to stay with a partitioned leader.
+const BUG_SEEDS: Range<u64> = 1..2_001;
 
-/// The arguments under which the rules of time matter most.
-const MOMENTS: &str = "--workload moments --shards 3";
+/// The arguments that best exercise the timestamp rules.
+const MOMENTS: &str = "--workload pointintime --shards 3";
 
 /// The arguments under which calls use their context as keys.
 const STAMPS: &str = "--workload stamps --shards 3";
@@ -71,7 +72,7 @@ impl Simulator {
         println!("{} seeds passed in {:.0} s", report.passed, report.took.as_secs_f64());
     }
 
-    /// Runs seeds until one fails. The arguments stand between spaces.
+    /// Runs seeds until one fails. Arguments are separated by spaces.
     fn sweep(&self, args: &str, seeds: Range<u64>) -> SweepReport {
         let components = self.components.path().to_str().unwrap();
         let fixed = ["run", "--brief", "--components", components];
@@ -91,9 +92,9 @@ impl Simulator {
 #[test]
 fn simulation_is_decided_by_its_seed() {
     let simulator = Simulator::build();
-    let folder = scratch().unwrap();
+    let directory = scratch().unwrap();
     let trace = |seed: u64, name: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         let mut command = Command::new(SIM);
         command.args(["run", "--brief", "--components"]).arg(simulator.components.path());
         command.arg("--trace").arg(&path).arg(seed.to_string());
@@ -117,74 +118,72 @@ fn simulation_sweep_keeps_every_promise() {
     Simulator::build().must_pass(&[], SEEDS);
 }
 
-/// Bugs that seeds found. A seed's story changes with the simulator, so each bug is told by its
-/// faults, and twelve seeds try to find it again. The numbers are the seeds that found the bugs.
+/// Regression tests for bugs that seeds found. A seed's behavior changes with the simulator, so
+/// each bug is described by its faults, and twelve seeds try to reproduce it. The numbers are the
+/// original seeds.
 ///
-/// No bug: two leaders in one term. openraft orders leaders by term and node, so the higher node
-/// may depose the lower one within a term (`invariants/terms.rs`).
+/// Two leaders in one term are not a bug. openraft orders leaders by term and node, so the higher
+/// node may depose the lower one within a term (`invariants/terms.rs`).
 #[test]
-fn simulation_scenarios_of_the_past_stay_mended() {
+fn simulation_scenarios_of_the_past_stay_fixed() {
     let scenarios: [(&str, &str); 12] = [
-        // Seed 8. The leader of shard 0 changed the members of all shards itself. A shard that
-        // another node led refused the change. The client was sent to that leader, which sent the
-        // client back: no node could be added or removed unless one node led everything. Now each
-        // shard's leader changes the members of its shard.
+        // Seed 8. The leader of shard 0 changed the membership of all shards. A shard led by
+        // another node rejected the change, and the two leaders redirected the client to each
+        // other. Nodes could be added or removed only if one node led every shard. Now each leader
+        // changes its own shard's membership.
         (
             "nodes join shards that have different leaders",
             "--shards 3 --fault members --fault crash",
         ),
-        // Seed 370. SQLite notices pages that make no sense, but not a changed byte of a value. A
-        // replica with a damaged state file went on and computed other results. Now rows have
-        // checksums: all are compared after an unclean stop, each when it is read.
+        // Seed 370. SQLite detects malformed pages but not a corrupt value, so a replica with a
+        // corrupt state file diverged. Rows now have checksums, verified on each read and after an
+        // unclean shutdown.
         //
-        // Seed 102080. The number of a file's form changed on the disk. The damaged state was taken
-        // for the state of a newer program and refused untouched, instead of being rebuilt. Now the
-        // number carries its complement.
+        // Seed 102080. A file's format version was corrupted, so the state was rejected as
+        // belonging to a newer binary instead of being rebuilt. The version is now stored with its
+        // complement.
         ("a value changes on the disk", "--fault statelost --workload bank --workload counters"),
         // Seed 318. The same for uploaded code, whose name is its checksum.
         ("a component changes on the disk", "--fault statelost --workload uploads"),
-        // Seed 177 rotted a log after an unclean stop, which is not mended (docs/testing.md, "What
-        // is not covered"). After a clean stop redb refuses the damage, and a new node replaces the
-        // halted one.
+        // Seed 177 corrupted a log after an unclean shutdown, which is not handled
+        // (docs/testing.md, "What is not covered"). After a clean shutdown redb detects the
+        // corruption, and a new node replaces the halted one.
         ("a log rots after a clean stop", "--fault logrot --fault members"),
-        // Seed 10143. A commit of the log recorded how far the log is committed, although the
-        // entries themselves could still wait for the next commit. A node that crashed in between
-        // did not start again. Now only entries on the disk are recorded as committed.
+        // Seed 10143. The log persisted a commit index covering entries that were not yet durable.
+        // A node that crashed at that point could not restart. Now only durable entries are
+        // recorded as committed.
         ("committed entries wait for a slow disk", "--fault slowdisk --fault restartofall"),
-        // Seed 205152. openraft holds the first election at once when a cluster is created, and
-        // counts itself as leader while it waits for the votes, so it never tried again and the
-        // shard had no leader until a restart. Now the node repeats the first election. The
-        // scenario loses 30% of all requests and replies, and at the end, when everything is
-        // mended, 5%. With 30% half of a request's attempts fail, each costs a second or two, and
-        // 4% of the seeds had a request that was not done within 20 s.
+        // Seed 205152. openraft starts the first election when a cluster is created and considers
+        // itself leader while awaiting votes, so it never retried and the shard had no leader until
+        // a restart. The node now retries that election. The scenario drops 30% of messages, and 5%
+        // after faults are healed. At 30%, half of all attempts fail and cost a second or two each,
+        // and 4% of seeds had a request exceed 20 s.
         ("votes of a first election get lost", "--nodes 3 --shards 1 --loss 0.3 --fault clockjump"),
-        // A replica's folder is deleted while another node pauses. The replica fetches a snapshot
-        // from another replica, keeps its vote, and votes for nobody meanwhile.
+        // A replica's directory is deleted while another node pauses. The replica fetches a
+        // snapshot from another replica, keeps its vote, and votes for nobody meanwhile.
         ("a replica is lost", "--fault replicalost --fault pause"),
-        // Seed 3132. The list of nodes that may connect stood in the replica's own log. A node that
-        // had been away, or had just got an older snapshot, did not know a member that came later.
-        // If that member led, the node refused it for ever and never caught up. Now a node that
-        // refuses a peer asks the members that it knows who the members are.
+        // Seed 3132. The peer allowlist came from the replica's own log. A node that had been
+        // offline, or had just installed an older snapshot, did not know newer members. If one was
+        // the leader, the node rejected it forever and never caught up. Now a node that rejects a
+        // peer fetches the membership from known members.
         ("the leader joined while a node was away", "--fault logrot --fault members --fault pause"),
         // Seed 4978. A full disk kept entries out of a follower's log while they were applied from
-        // memory. At the next start openraft deletes such a log up to the state. The replica's
-        // snapshot was older than that, so as a leader it sent the snapshot again and again and
-        // nothing after it. Now a replica opens with a snapshot that reaches as far as its log is
-        // deleted.
+        // memory. On restart, openraft purges such a log up to the applied state. The replica's
+        // snapshot was older, so as leader it kept resending the snapshot and nothing else. Now a
+        // replica opens with a snapshot that covers its purged log.
         ("a log is behind its state", "--fault fulldisk --fault crash --fault oneway"),
-        // Seed 7991. An index of SQLite says which keys have a lease, and its entries have no
-        // checksum. A changed entry passed, and stopped the replica when the lease ended. Now
-        // entries of the index are compared with their rows.
+        // Seed 7991. The SQLite index of leased keys has no checksums. A corrupt entry went
+        // undetected and stopped the replica when the lease expired. Now index entries are checked
+        // against their rows.
         ("an index changes on the disk", "--fault statelost --workload leases"),
-        // Seed 176. A scan of one moment takes three steps on each shard, and one lost answer made it begin anew: over
-        // eight shards a client could wait for ever. Now a shard is asked again for a step.
+        // Seed 176. A snapshot scan takes three steps per shard, and one lost response restarted
+        // it, so a scan of eight shards could run forever. Each step is now retried individually.
         ("answers of many shards get lost", "--nodes 5 --shards 8 --loss 0.05 --workload watches"),
-        // Seed 148. A shard moved from one of three nodes to another while the third node's disk
-        // was full; the new majority committed more; then the shard moved back. The third node had
-        // heard of no move. It asked the first node for its vote, which had kept its promises of
-        // terms but not of entries, and the two elected a leader that lacked committed entries. Now
-        // a deleted replica leaves behind how far its log reached. Until its new log reaches as
-        // far, the replica neither votes nor stands for election.
+        // Seed 148. A shard moved off one of three nodes while the third node's disk was full,
+        // committed more entries and moved back. The third node missed both moves and requested a
+        // vote from the first, which remembered its term but not its entries. They elected a leader
+        // that was missing committed entries. A deleted replica now records its last log position,
+        // and neither votes nor campaigns until its new log catches up.
         ("a replica comes back empty", "--nodes 5 --fault move --fault fulldisk --fault blackout"),
     ];
     let simulator = Simulator::build();
@@ -194,68 +193,66 @@ fn simulation_scenarios_of_the_past_stay_mended() {
     }
 }
 
-/// Seed 28: the client was told a conflict, and the transaction was done. The client had asked
-/// again for a transaction whose answer was late. The second attempt met a conflict, which was told
-/// at once, because nothing had been decided; the first attempt then found the conflict gone, and
-/// committed. Now such an answer is an entry of the log first. Step by step in
-/// `core/tests/two_phase_answers.rs`.
+/// Seed 28: the client received a conflict, yet the transaction committed. The client had retried
+/// after a late response. The second attempt hit a conflict, which was returned immediately because
+/// nothing had been decided; the first attempt then found the conflict gone and committed. Such a
+/// response is now logged first. See `core/tests/two_phase_answers.rs`.
 ///
-/// Seed 171 (with a planted defect of its time): a function across shards did not know its
-/// component. A replica that had just begun to lead had an upload still to apply. The reads come
-/// from the leaders and are checked at commit, but the component's name was looked up in the state
-/// of that replica. Now the name is looked up after a linearizable read.
+/// Seed 171 (with a bug injected at the time): a cross-shard call could not find its component,
+/// because a new leader had not yet applied the upload. Reads go to the leaders and are validated
+/// at commit, but the alias was resolved locally. Now it is resolved after a linearizable read.
 ///
-/// The comparison of whole states found: the result of a transaction across shards that did nothing
-/// is an entry of its own. For a session that was closed meanwhile, or never existed, that entry
-/// was a panic in apply; for a request that its client had acknowledged, the entry was an outcome
-/// that only some replicas had. Now such an entry changes nothing.
+/// Found by comparing full states: the result of a no-op cross-shard transaction is a separate
+/// entry. For a closed or unknown session, applying it panicked. For an acknowledged request, it
+/// left an outcome on only some replicas. Now such an entry has no effect.
 #[test]
-fn simulation_transactions_across_shards_keep_their_promises() {
-    let args = ["--workload", "across", "--workload", "branches", "--shards", "5"];
-    Simulator::build().must_pass(&args, ACROSS_SEEDS);
+fn simulation_transactions_across_shards_keep_their_guarantees() {
+    let args = ["--workload", "crossshard", "--workload", "branches", "--shards", "5"];
+    Simulator::build().must_pass(&args, CROSS_SHARD_SEEDS);
 }
 
-/// The old leader reached one voter only, which two others reached as well: no majority followed it, and
-/// its heartbeats kept that voter from electing another. Now it falls silent.
+/// The old leader could reach only one voter, which two others could also reach. It had no quorum,
+/// but its heartbeats kept that voter from electing a new leader. Now it stops sending them.
 #[test]
 fn simulation_five_voters_serve_in_every_partition_with_a_majority() {
     Simulator::build().must_pass(&["--scenario", "shapes"], SCENARIO_SEEDS);
 }
 
-/// To a member that was cut off, itself and an empty replica are a majority: see "a replica comes back empty"
-/// above, whose faults seldom meet so.
+/// A partitioned member believes that it forms a quorum with an empty replica. The random faults in
+/// "a replica comes back empty" above rarely produce this case.
 #[test]
 fn simulation_replica_that_comes_back_empty_elects_nobody() {
     Simulator::build().must_pass(&["--scenario", "comeback"], SCENARIO_SEEDS);
 }
 
-/// A node that is cut off has the old access list, and answers stale reads.
+/// A partitioned node has an outdated access list and serves stale reads.
 #[test]
 fn simulation_client_without_permissions_is_served_by_no_node() {
     Simulator::build().must_pass(&["--scenario", "removal"], SCENARIO_SEEDS);
 }
 
-/// Seeds 1 and 7 of the second sweep: `backup check` called a good backup damaged. A transaction across shards had finished
-/// after a later commit, above the revision that the manifest stated.
+/// Seeds 1 and 7 of the second sweep: `backup check` reported a valid backup as corrupt. A
+/// cross-shard transaction had finished after a later commit, above the revision in the manifest.
 #[test]
 fn simulation_backups_through_moves_partitions_and_power_failures_are_restored() {
-    let args = "--workload restores --nodes 5 --shards 3 --fault move --fault partition --fault powerfailure";
+    let args = "--workload restores --nodes 5 --shards 3 --fault move --fault partition --fault \
+        powerfailure";
     let simulator = Simulator::build();
     simulator.must_pass(&[args], SCENARIO_SEEDS);
     simulator.must_pass(
-        &["--workload restores --workload across --workload counters --shards 4"],
+        &["--workload restores --workload crossshard --workload counters --shards 4"],
         SCENARIO_SEEDS,
     );
 }
 
 #[test]
 fn simulation_past_and_marks_agree_with_a_model_that_keeps_everything() {
-    Simulator::build().must_pass(&[MOMENTS], ACROSS_SEEDS);
+    Simulator::build().must_pass(&[MOMENTS], CROSS_SHARD_SEEDS);
 }
 
 #[test]
-fn simulation_each_entry_of_a_pack_has_its_own_outcome() {
-    Simulator::build().must_pass(&["--workload packs"], SCENARIO_SEEDS);
+fn simulation_each_entry_of_a_batch_has_its_own_outcome() {
+    Simulator::build().must_pass(&["--workload batches"], SCENARIO_SEEDS);
 }
 
 #[test]
@@ -264,71 +261,72 @@ fn simulation_revision_time_and_seed_are_safe_as_keys() {
 }
 
 #[test]
-fn simulation_finds_every_planted_defect() {
+fn simulation_finds_every_injected_bug() {
     let simulator = Simulator::build();
-    println!("defects ({}):", simulator.share.variable());
-    let defects = Defect::ALL.into_iter().enumerate();
-    for (_, defect) in defects.filter(|(place, _)| simulator.share.has(*place)) {
-        let args = format!("--defect {} {}", defect.name(), conditions(defect));
-        let report = simulator.sweep(&args, DEFECT_SEEDS);
+    println!("bugs ({}):", simulator.share.variable());
+    let bugs = Bug::ALL.into_iter().enumerate();
+    for (_, bug) in bugs.filter(|(place, _)| simulator.share.has(*place)) {
+        let args = format!("--bug {} {}", bug.name(), conditions(bug));
+        let report = simulator.sweep(&args, BUG_SEEDS);
         let Some(failure) = report.failures.first() else {
-            panic!("{} is not found by {} seeds", defect.name(), report.passed);
+            panic!("{} is not found by {} seeds", bug.name(), report.passed);
         };
         let seeds = report.passed + 1;
-        println!("{} found after {seeds} seeds: {}", defect.name(), headline(&failure.what));
+        println!("{} found after {seeds} seeds: {}", bug.name(), headline(&failure.what));
         assert!(!failure.what.contains("hangs"), "found by a promise, not by the clock");
     }
 }
 
-/// Returns the arguments under which a defect matters at all.
-fn conditions(defect: Defect) -> &'static str {
-    match defect {
-        // A gate matters only to scans over shards, while a shard answers much later than another.
-        Defect::OpenGate => "--workload branches --shards 5",
-        Defect::GuessedRevision | Defect::EarlyCallTime => STAMPS,
-        Defect::MixedPack => "--workload packs",
-        Defect::RunAgain => "--workload schedules",
-        Defect::OldComponent => "--workload versions",
-        Defect::ShortScan => "--workload numbers",
-        // Leases with one number on two shards.
-        Defect::NamelessLease => "--workload leases --shards 4",
-        Defect::UnboundedStamp => "--workload leases",
-        // It takes a replica that moves, and a member that has not heard of the move.
-        Defect::ForgetPromise | Defect::DeleteUnasked => "--scenario comeback",
-        Defect::HoldVoters => "--scenario shapes",
-        Defect::ClaimFreshness => "--workload stale --fault partition --fault leaderisolated",
-        // Small values fill no disk.
-        Defect::CutByCount => "--workload large",
-        Defect::LoseChanges | Defect::RepeatRevision | Defect::PruneEarly => "--workload watches",
-        Defect::UncheckedCursor | Defect::CursorApart => "--workload consumers",
-        Defect::OwnTimes
-        | Defect::IgnoreVotes
-        | Defect::SlowFinish
-        | Defect::TimelessConflict
-        | Defect::EqualTime
-        | Defect::UnconfirmedMark
-        | Defect::MarkBeforeFinish
-        | Defect::MarkOvertakes => MOMENTS,
-        // Somebody must read far back, on a replica that was rebuilt.
-        Defect::SnapshotGap => "--workload moments --shards 3 --fault replicalost",
-        Defect::OldPermissions => "--scenario removal",
-        Defect::UnreservedQuota => "--workload quotas --shards 3",
-        Defect::ManifestFirst | Defect::ForgetStart | Defect::IgnoreHole | Defect::EndLeases => {
+/// Returns the arguments needed to trigger a bug.
+fn conditions(bug: Bug) -> &'static str {
+    match bug {
+        // The gate affects only cross-shard scans in which one shard responds much later than
+        // another.
+        Bug::OpenGate => "--workload branches --shards 5",
+        Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
+        Bug::MixedBatch => "--workload batches",
+        Bug::RunAgain => "--workload schedules",
+        Bug::OldComponent => "--workload versions",
+        Bug::ShortScan => "--workload numbers",
+        // Requires leases with the same ID on two shards.
+        Bug::NamelessLease => "--workload leases --shards 4",
+        Bug::UnboundedStamp => "--workload leases",
+        // Requires a replica move and a member that is unaware of it.
+        Bug::ForgetPromise | Bug::DeleteUnasked => "--scenario comeback",
+        Bug::HoldVoters => "--scenario shapes",
+        Bug::ClaimFreshness => "--workload stale --fault partition --fault leaderisolated",
+        // Small values do not fill the disk.
+        Bug::CutByCount => "--workload large",
+        Bug::LoseChanges | Bug::RepeatRevision | Bug::PruneEarly => "--workload watches",
+        Bug::UncheckedCursor | Bug::CursorApart => "--workload consumers",
+        Bug::OwnTimes
+        | Bug::IgnoreVotes
+        | Bug::SlowFinish
+        | Bug::TimelessConflict
+        | Bug::EqualTime
+        | Bug::UnconfirmedMark
+        | Bug::MarkBeforeFinish
+        | Bug::MarkOvertakes => MOMENTS,
+        // Requires a read of old history on a rebuilt replica.
+        Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
+        Bug::OldPermissions => "--scenario removal",
+        Bug::UnreservedQuota => "--workload quotas --shards 3",
+        Bug::ManifestFirst | Bug::ForgetStart | Bug::IgnoreHole | Bug::EndLeases => {
             "--workload restores"
         }
-        Defect::LateCatalog | Defect::TrustChecksums => "--workload restores",
-        Defect::ClientMovesClock | Defect::OwnerlessLease | Defect::OrphanSchedule => HOSTILE,
-        Defect::UnsharedViews | Defect::RawErrors => HOSTILE,
-        Defect::AbortOnRecovery => "--scenario recovery",
-        Defect::GrowBesideSilent => "--scenario replace",
-        Defect::IgnoreRollback => "--scenario rollback",
+        Bug::LateCatalog | Bug::TrustChecksums => "--workload restores",
+        Bug::ClientMovesClock | Bug::OwnerlessLease | Bug::OrphanSchedule => HOSTILE,
+        Bug::UnsharedViews | Bug::RawErrors => HOSTILE,
+        Bug::AbortOnRecovery => "--scenario recovery",
+        Bug::GrowBesideSilent => "--scenario replace",
+        Bug::IgnoreRollback => "--scenario rollback",
         _ => "",
     }
 }
 
 #[test]
 fn simulation_hostile_principal_harms_nobody() {
-    Simulator::build().must_pass(&[HOSTILE], ACROSS_SEEDS);
+    Simulator::build().must_pass(&[HOSTILE], CROSS_SHARD_SEEDS);
 }
 
 #[test]
@@ -350,16 +348,16 @@ fn simulation_nodes_of_two_versions_go_over_to_the_newer_profile() {
 }
 
 #[test]
-fn simulation_copied_removed_half_lost_and_moved_folders_do_no_harm() {
-    Simulator::build().must_pass(&["--scenario", "folders"], SCENARIO_SEEDS);
+fn simulation_copied_removed_half_lost_and_moved_directories_do_no_harm() {
+    Simulator::build().must_pass(&["--scenario", "directories"], SCENARIO_SEEDS);
 }
 
 #[test]
 fn simulation_refuses_what_it_does_not_know() {
-    for args in [&["run", "--defect", "none", "1"][..], &["run", "--workload", "chess", "1"]] {
+    for args in [&["run", "--bug", "none", "1"][..], &["run", "--workload", "chess", "1"]] {
         let output = Command::new(SIM).args(args).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{args:?}");
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains("no defect") || said.contains("is not one of"), "{said}");
+        assert!(said.contains("no bug") || said.contains("is not one of"), "{said}");
     }
 }

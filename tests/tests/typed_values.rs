@@ -1,5 +1,4 @@
-//! Every kind of type goes through the form in which values travel and comes back the same, and a
-//! value of another type is told apart.
+//! Every kind of type round-trips through the wire format, and type mismatches are detected.
 
 #![cfg(not(madsim))]
 

@@ -1,7 +1,9 @@
-//! The client of etcd for `aspen-bench peers`: the loads of `benches/src/load.rs` over gRPC, on one thread.
+//! The etcd client for `aspen-bench peers`. Runs the workloads in `benches/src/load.rs` over gRPC
+//! on one thread.
 //!
-//! Usage: `etcd-load put|get|txn|watch COUNT CONNECTIONS SECONDS ADDRESS...`. Asks the leader, as Aspen's client does, and
-//! prints `[rate, p50 in ms]`. The numbers of fields are those of etcd's `api/etcdserverpb/rpc.proto`.
+//! Usage: `etcd-load put|get|txn|watch COUNT CONNECTIONS SECONDS ADDRESS...`. Sends requests to the
+//! leader, as Aspen's client does, and prints `[rate, p50 in ms]`. Field numbers are from etcd's
+//! `api/etcdserverpb/rpc.proto`.
 
 use std::time::{Duration, Instant};
 
@@ -70,7 +72,7 @@ async fn get_then_transaction(connection: &Connection, key: &[u8]) -> Result<Byt
     let found = ask(connection, "KV/Range", &[key]).await?;
     let mod_revision = match field(&found, 2) {
         Ok(mut record) => {
-            // Its length.
+            // Skip the length prefix.
             decode_varint(&mut record)?;
             decode_varint(&mut field(record, 3)?)?
         }
@@ -85,7 +87,8 @@ async fn get_then_transaction(connection: &Connection, key: &[u8]) -> Result<Byt
     ask(connection, "KV/Txn", &[&compare, &put]).await
 }
 
-/// Returns the times from a put until all watches are told. The watches of a connection share a stream.
+/// Returns the latencies from a put until all watches are notified. Watches on one connection share
+/// a stream.
 async fn watch(all: &[Connection], writer: &Connection, count: usize) -> Result<Vec<Duration>> {
     let (each, mut calls, mut took) = (count / all.len(), vec![], vec![]);
     for connection in all {
@@ -109,7 +112,7 @@ async fn leader(members: &[String]) -> Result<&str> {
     for member in members {
         let status = ask(&connect(member).await?, "Maintenance/Status", &[]).await?;
         let mut header = field(&status, 1)?;
-        // Its length.
+        // Skip the length prefix.
         decode_varint(&mut header)?;
         if decode_varint(&mut field(header, 2)?)? == decode_varint(&mut field(&status, 4)?)? {
             return Ok(member);
@@ -135,7 +138,7 @@ async fn ask(connection: &Connection, method: &str, fields: &[&[u8]]) -> Result<
     Ok(answer)
 }
 
-/// A call of gRPC that is under way.
+/// An in-flight gRPC call.
 struct Call {
     _requests: SendStream<Bytes>,
     answers: RecvStream,
@@ -191,7 +194,7 @@ fn frame(fields: &[&[u8]]) -> Vec<u8> {
     [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat()
 }
 
-/// Returns the rest of a message from the value of a field on.
+/// Returns the rest of a message, starting at the given field's value.
 fn field(mut message: &[u8], wanted: u32) -> Result<&[u8]> {
     loop {
         let (number, kind) = decode_key(&mut message)?;

@@ -1,9 +1,9 @@
-//! A bank: the function of every database example, and the one that the benchmarks call.
+//! A bank: the classic database example, also used by the benchmarks.
 //!
-//! Promises that the sum of all balances changes only when an account is opened. An account is the
-//! key `account/NAME`; its value is the balance in cents, 8 bytes little endian.
-//! In a cluster of several shards both accounts of a transfer must live on one shard: give their
-//! names one tag, such as `{berlin}/ada` and `{berlin}/ben`, and route the call by either key.
+//! Guarantees that the sum of all balances changes only when an account is opened. The key
+//! `account/NAME` stores the balance in cents as 8 little-endian bytes. In a sharded cluster, both
+//! accounts in a transfer must be on the same shard: give them a common tag, as in `{berlin}/ada`
+//! and `{berlin}/ben`, and route the call by either key.
 
 use aspen_guest::store;
 
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(shard.call(|| Bank::balance("ada".into())), Ok(100));
     }
 
-    /// Three clients transfer at random; the sum of all balances must stay what was opened.
+    /// Three clients make random transfers; the sum of all balances must not change.
     fn transfers_at_random(
         sim: &mut faults::Sim,
         transfer: fn(String, String, u64) -> Result<Receipt, String>,
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn transfer_to_oneself_that_makes_money_is_found() {
-        // Without the check for equal names the second write would hide the first.
+        // Without the check for equal names, the second write would overwrite the first.
         let unchecked = |from: String, to: String, amount: u64| {
             let (from_key, to_key) = (key(&from), key(&to));
             let from_balance = cents(&from_key, &from)?.checked_sub(amount).ok_or("too little")?;

@@ -1,4 +1,4 @@
-//! Reads the data of the cluster back with scans and compares it with a plain sum over the file.
+//! Scans the cluster's data and compares it with totals computed directly from the file.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ impl Sum {
         self.cents += other.cents;
     }
 
-    /// Reads the text form of the function: `purchases cds cents`.
+    /// Parses the function's text format: `purchases cds cents`.
     fn parse(text: &[u8]) -> Option<Sum> {
         let mut numbers = std::str::from_utf8(text).ok()?.split(' ').map(|word| word.parse().ok());
         let mut next = || numbers.next().flatten();
@@ -47,7 +47,7 @@ pub async fn check(client: &Client, purchases: &[Purchase]) -> Result<(), Failur
     for item in items {
         let sum = Sum::parse(item.record.value.as_bytes());
         let sum = sum.ok_or_else(|| format!("{}: not a sum", item.key))?;
-        // One call wrote the key once: its version counts the purchases, too.
+        // Each call writes the key once, so its version also equals the purchase count.
         if item.record.version.get() != sum.purchases {
             return Err(format!("{}: version {}, {sum:?}", item.key, item.record.version).into());
         }

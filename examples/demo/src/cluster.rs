@@ -1,4 +1,4 @@
-//! The cluster under demonstration: one `aspen node` process per node, each with its folder.
+//! The demo cluster: one `aspen node` process and directory per node.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -14,18 +14,19 @@ use crate::failure::Failure;
 /// Running processes. Dropping it kills them.
 pub struct Cluster {
     aspen: PathBuf,
-    folders: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
     nodes: Vec<Option<Child>>,
 }
 
 impl Cluster {
-    /// Founds a cluster with the first node and lets the others join it.
+    /// Bootstraps a cluster on the first node and joins the others to it.
     pub async fn start(aspen: &Path, dir: &Path, nodes: usize) -> Result<Cluster, Failure> {
-        let folders: Vec<PathBuf> = (1..=nodes).map(|n| dir.join(format!("node-{n}"))).collect();
-        let mut cluster = Cluster { aspen: aspen.to_path_buf(), folders, nodes: vec![] };
+        let directories: Vec<PathBuf> =
+            (1..=nodes).map(|n| dir.join(format!("node-{n}"))).collect();
+        let mut cluster = Cluster { aspen: aspen.to_path_buf(), directories, nodes: vec![] };
         for at in 0..nodes {
-            let first = cluster.folders[0].display().to_string();
-            // One shard: then one digest says whether two replicas are equal.
+            let first = cluster.directories[0].display().to_string();
+            // With one shard, a single digest shows whether two replicas are equal.
             let how = match at {
                 0 => ["--init", "--shards", "1"].map(String::from).to_vec(),
                 _ => vec!["--join".into(), first],
@@ -38,17 +39,17 @@ impl Cluster {
 
     /// Returns the ticket of the first node.
     pub fn ticket(&self) -> Result<String, Failure> {
-        Ok(std::fs::read_to_string(self.folders[0].join("ticket"))?)
+        Ok(std::fs::read_to_string(self.directories[0].join("ticket"))?)
     }
 
-    /// Kills a node's process (SIGKILL), which has no chance to finish anything. `node` counts from 1.
+    /// Kills a node's process with SIGKILL, so it cannot clean up. `node` is 1-based.
     pub async fn kill(&mut self, node: u64) -> Result<(), Failure> {
         let child = self.nodes[node as usize - 1].take();
         child.ok_or("the node does not run")?.kill().await?;
         Ok(())
     }
 
-    /// Starts a killed node again.
+    /// Restarts a killed node.
     pub async fn restart(&mut self, node: u64) -> Result<(), Failure> {
         let at = node as usize - 1;
         self.nodes[at] = Some(self.spawn(at, &[]).await?);
@@ -74,7 +75,7 @@ impl Cluster {
     async fn spawn(&self, at: usize, how: &[String]) -> Result<Child, Failure> {
         let mut child = Command::new(&self.aspen)
             .args(["node", "--data"])
-            .arg(&self.folders[at])
+            .arg(&self.directories[at])
             .args(how)
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -103,7 +104,7 @@ pub async fn wait_for_nodes(client: &Client, nodes: usize) -> Result<(), Failure
     Err(format!("the cluster did not get {nodes} nodes").into())
 }
 
-/// Waits until all replicas applied the same entries; their digests must be equal then.
+/// Waits until all replicas have applied the same entries, then checks that their digests match.
 pub async fn wait_for_equal_replicas(client: &Client, nodes: usize) -> Result<Digest, Failure> {
     let end = Instant::now() + Duration::from_secs(60);
     while Instant::now() < end {

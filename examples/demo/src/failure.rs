@@ -1,4 +1,4 @@
-//! The failure of the demonstration: any error ends the program with its text.
+//! Demo errors. Any error is printed and terminates the process.
 
 /// An error that stops the demonstration.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -1,9 +1,9 @@
-//! The main job, shown on real input: `make demo`.
+//! An end-to-end demo on real data: `make demo`.
 //!
-//! Starts three `aspen node` processes on this machine, builds and uploads the function
-//! `examples/purchases`, replays 69,659 real purchases as calls of it, kills the leader's process
-//! in the middle and starts it again, and compares the data of the cluster with a plain sum over
-//! the file, to the cent. Ends with an error if anything differs.
+//! Starts three local `aspen node` processes, builds and uploads `examples/purchases`, and replays
+//! 69,659 real purchases as function calls. Kills and restarts the leader halfway through. Finally,
+//! compares the cluster's data with totals computed from the file, and fails if they differ by even
+//! a cent.
 
 mod check;
 mod cluster;
@@ -20,10 +20,10 @@ use tokio_real as tokio;
 
 use crate::failure::Failure;
 
-/// The main job, shown on real input.
+/// Run an end-to-end demo on real data.
 #[derive(Debug, Parser)]
 struct Options {
-    /// The aspen binary [default: in the folder of this program]
+    /// The aspen binary [default: in the directory of this program]
     #[arg(long)]
     aspen: Option<PathBuf>,
     /// The function's crate.
@@ -60,11 +60,11 @@ async fn run(options: Options) -> Result<(), Failure> {
     let built = aspen::build::build(&function, &aspen::build::BuildOptions::default())?;
     println!("function  {} bytes, built from {}", built.component.len(), function.display());
 
-    let folder = tempfile::tempdir()?;
-    let mut cluster = cluster::Cluster::start(&aspen, folder.path(), 3).await?;
+    let directory = tempfile::tempdir()?;
+    let mut cluster = cluster::Cluster::start(&aspen, directory.path(), 3).await?;
     let client = Client::connect(&cluster.ticket()?).await?;
     cluster::wait_for_nodes(&client, 3).await?;
-    println!("cluster   3 nodes, 3 processes, in {}", folder.path().display());
+    println!("cluster   3 nodes, 3 processes, in {}", directory.path().display());
     let hash = client.upload("purchases", built.component).await?;
     println!("upload    purchases is {}", &hash.to_string()[..16]);
 

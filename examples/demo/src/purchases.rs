@@ -1,4 +1,4 @@
-//! The input: one purchase a line, `customer,date,cds,dollars`.
+//! The input: one purchase per line, `customer,date,cds,dollars`.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The replay: every purchase one call, many in flight, and the leader killed in the middle.
+//! Replays purchases as concurrent calls and kills the leader halfway through.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

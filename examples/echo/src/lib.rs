@@ -1,6 +1,6 @@
-//! Returns its arguments: the function that tests the typed client, on a real cluster.
+//! Functions that return their arguments, used to test the typed client on a real cluster.
 //!
-//! Promises a function for each kind of type that Aspen has values for; it touches no keys.
+//! There is one function for each kind of type that Aspen supports. None accesses any keys.
 
 aspen_guest::function!({ world: "echo", path: "wit" });
 

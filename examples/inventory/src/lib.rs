@@ -1,11 +1,11 @@
-//! Stock that is reserved for a while: reserve, then confirm or release, or let it lapse.
+//! Inventory with timed reservations, which are confirmed, released or left to expire.
 //!
-//! Promises that `free + reserved + sold` is what was restocked, that nothing is sold twice, and
-//! that a reservation ends at its time by the clock of the log, the same on every replica: from then
-//! on it cannot be confirmed, and the next reservation gets its units.
-//! The item is the tag: all keys of an item live on one shard. Next to each reservation stands a key
-//! that begins with the end of its time, so that those which lapsed are the first of a range.
-//! Leaves out orders of several items: with `--across` a caller may reserve each of them.
+//! Guarantees that `free + reserved + sold` equals the quantity restocked and that nothing is sold
+//! twice. Reservations expire by log time, which is identical on every replica. An expired
+//! reservation cannot be confirmed, and its units go to the next one. The item is the tag, so all
+//! of its keys are on one shard. Each reservation has an index key that starts with its expiry
+//! time, so expired reservations sort first. Out of scope: multi-item orders; a caller can reserve
+//! each item with `--across`.
 
 use aspen_guest::keys::{Key, KeyError};
 use aspen_guest::{context, store};
@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 aspen_guest::function!({ world: "inventory", path: "wit" });
 
 const NAME_BYTES_MAX: usize = 64;
-/// Reservations that one call gives back: two keys each, far below the 1,024 that a call may write.
+/// Maximum reservations released per call: two keys each, far below the 1,024 that a call may
+/// write.
 const GIVEN_BACK_MAX: usize = 300;
 
-/// The value of `{ITEM} "levels"`. Units that lapsed are still among the reserved ones.
+/// The value of `{ITEM} "levels"`. Expired units still count as reserved.
 #[derive(Default, Serialize, Deserialize)]
 struct StoredLevels {
     free: u64,
@@ -144,22 +145,22 @@ fn keep(item: &Key, kept: &StoredLevels) {
     store::put_as(item.clone().part("levels"), kept);
 }
 
-/// Returns the levels for a caller. Reservations that lapsed count as free, though only the next call that
-/// writes takes them away.
+/// Returns the levels to report. Expired reservations count as free, although they are not removed
+/// until the next write.
 fn levels(item: &Key) -> Result<Levels, String> {
     let StoredLevels { free, reserved, sold } = kept(item);
     let lapsed: u64 = lapsed(item)?.iter().map(|lapsed| lapsed.units).sum();
     Ok(Levels { free: free + lapsed, reserved: reserved - lapsed, sold })
 }
 
-/// A reservation whose time is over.
+/// An expired reservation.
 struct LapsedReservation {
     order: String,
     until_ms: u64,
     units: u64,
 }
 
-/// Returns the reservations whose time is over, the first to end first.
+/// Returns the expired reservations in order of expiry.
 fn lapsed(item: &Key) -> Result<Vec<LapsedReservation>, String> {
     let (until, now) = (until_key(item), context::time_ms());
     let mut all = vec![];
@@ -178,7 +179,7 @@ fn lapsed(item: &Key) -> Result<Vec<LapsedReservation>, String> {
     Ok(all)
 }
 
-/// Gives back reservations whose time is over. Returns their number.
+/// Releases expired reservations and returns how many were released.
 fn give_back_lapsed(item: &Key) -> Result<u32, String> {
     let lapsed = lapsed(item)?;
     if lapsed.is_empty() {

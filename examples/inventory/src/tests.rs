@@ -1,4 +1,4 @@
-//! Reservations one by one, and many clients under faults.
+//! Tests individual reservations, and concurrent clients under faults.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -87,20 +87,20 @@ fn bad_input_is_refused() {
     assert_eq!(show(&mut shard), (1, 0, 0));
 }
 
-/// Customers whose replies are lost and whose reservations lapse: no unit is lost or sold twice.
+/// No unit is lost or sold twice, even when replies are lost and reservations expire.
 #[test]
 fn units_are_conserved_under_faults() {
     faults::check(0..200, |sim| {
         sim.call(|| Inventory::restock("lamp".into(), 5)).unwrap();
-        let told_sold = Rc::new(Cell::new(0));
-        let told = told_sold.clone();
+        let reported_sold = Rc::new(Cell::new(0));
+        let reported = reported_sold.clone();
         sim.invariant(move || {
             let levels = Inventory::show("lamp".into()).unwrap();
             assert_eq!(levels.free + levels.reserved + levels.sold, 5);
-            assert!(told.get() <= levels.sold, "a sale that was confirmed is not there");
+            assert!(reported.get() <= levels.sold, "a sale that was confirmed is not there");
         });
         for customer in 0..4u64 {
-            let told_sold = told_sold.clone();
+            let reported_sold = reported_sold.clone();
             sim.client(move |client| async move {
                 let order = format!("order-{customer}");
                 let (again, units) = (order.clone(), 1 + client.pick(3));
@@ -109,7 +109,7 @@ fn units_are_conserved_under_faults() {
                 if client.call(reserve).await.is_ok() {
                     let confirm = move || Inventory::confirm("lamp".into(), again.clone());
                     if client.call(confirm).await.is_ok() {
-                        told_sold.set(told_sold.get() + units);
+                        reported_sold.set(reported_sold.get() + units);
                     }
                 }
             });

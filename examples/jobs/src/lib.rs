@@ -1,12 +1,12 @@
-//! A job queue with leases: enqueue, take for a while, finish. A worker that dies loses the job.
+//! A job queue with leases: enqueue, lease, finish. A worker that dies loses the job.
 //!
-//! Promises that a job is with one worker at a time, that it is available again as soon as its lease
-//! ends by the clock of the log, and that only the worker who has it can finish it. A worker that was too
-//! slow gets an error, because the number of attempts has gone on. Jobs begin in the order in which they
-//! came. A worker may get a job that another worker began: effects outside the store must bear that.
-//! The queue is the tag: its keys live on one shard, and every call writes at most three of them.
-//! Leaves out retries after a delay, priorities, and a place for jobs that fail again and again: the
-//! attempt says how often, and a worker may finish such a job and put it into another queue.
+//! Guarantees that only one worker holds a job at a time, that only that worker can finish it, and
+//! that the job becomes available as soon as its lease expires in log time. A slow worker gets an
+//! error because the attempt number has advanced. Jobs start in FIFO order. A worker may get a job
+//! that another has started, so external side effects must be idempotent. The queue is the tag: its
+//! keys are on one shard, and each call writes at most three. Out of scope: delayed retries,
+//! priorities and dead-letter queues. A worker can check the attempt number, finish a failing job
+//! and enqueue it elsewhere.
 
 use aspen_guest::keys::{Key, KeyError};
 use aspen_guest::{context, store};
@@ -21,9 +21,9 @@ const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 #[derive(Serialize, Deserialize)]
 struct Job {
     payload: String,
-    /// Times that it was taken.
+    /// Number of times the job has been leased.
     attempts: u64,
-    /// End of the lease of the last time.
+    /// Expiry time of the latest lease.
     until_ms: u64,
 }
 
@@ -92,12 +92,12 @@ impl Queue {
         self.0.clone().part("job").part(id)
     }
 
-    /// Below it stand the ids of the jobs that nobody has taken.
+    /// Prefix for the IDs of waiting jobs.
     fn waiting(&self) -> Key {
         self.0.clone().part("waiting")
     }
 
-    /// Below it stand the jobs that are taken, by the end of their lease: end, id.
+    /// Prefix for leased jobs, keyed by lease expiry and ID.
     fn all_leased(&self) -> Key {
         self.0.clone().part("leased")
     }
@@ -131,15 +131,15 @@ impl Queue {
         store::get_as(self.job(id)).ok_or_else(|| format!("no job {id}"))
     }
 
-    /// Returns the job, if this attempt is still its last one. A job whose lease has ended is still held if
-    /// no other worker took it since: that does no harm.
+    /// Returns the job if `attempt` is still its latest attempt. An expired lease is safe to honor
+    /// as long as no other worker has taken the job.
     fn held(&self, id: u64, attempt: u64) -> Result<Job, String> {
         let job = self.find(id)?;
         let is_held = attempt > 0 && job.attempts == attempt;
         if is_held { Ok(job) } else { Err(format!("job {id} is at attempt {}", job.attempts)) }
     }
 
-    /// Writes the job with a new lease. Returns the end of the lease.
+    /// Stores the job with a new lease and returns the lease's expiry time.
     fn lease(&self, id: u64, job: &mut Job, lease_ms: u64) -> u64 {
         job.until_ms = context::time_ms().saturating_add(lease_ms);
         store::put_as(self.job(id), job);
@@ -170,7 +170,7 @@ mod tests {
         shard
     }
 
-    /// Payload and attempt of the job that is taken for 100 ms.
+    /// Leases a job for 100 ms and returns its payload and attempt number.
     fn take(shard: &mut Harness) -> Option<(String, u64)> {
         let taken = shard.call(|| Jobs::take("q".into(), 100)).unwrap();
         taken.map(|taken| (taken.payload, taken.attempt))
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(take(&mut shard), Some(("a".into(), 1)));
     }
 
-    /// Workers that lose replies and leases: each job is finished once, and none is lost.
+    /// Each job is finished exactly once, even when workers lose replies and leases.
     #[test]
     fn every_job_is_finished_once_under_faults() {
         faults::check(0..200, |sim| {

@@ -1,12 +1,11 @@
-//! A leaderboard: the first n players, and the rank of any player among millions.
+//! A leaderboard: the top n players, and the rank of any player among millions.
 //!
-//! Promises that ranks are exact and that a call's work does not grow with the board. A rank is not
-//! counted player by player: for each start of a score, of one to four bytes, a counter has the number of
-//! players whose score begins so. The number of players ahead of a score is then the sum of at most 255
-//! counters at each of the four lengths. A score that changes moves four counters each way.
-//! The board is the tag: its keys live on one shard.
-//! Leaves out the order of equal scores in time (they are listed by name), and boards per week: give
-//! each a name.
+//! Guarantees exact ranks at a cost independent of the board's size. For each score prefix of one
+//! to four bytes, a counter holds the number of players with that prefix. The number of players
+//! ahead of a score is then the sum of at most 255 counters at each of the four lengths. A score
+//! change decrements four counters and increments four. The board is the tag, so its keys are on
+//! one shard. Out of scope: breaking ties by time (they are listed by name), and weekly boards
+//! (give each its own name).
 
 use aspen_guest::keys::{Key, KeyError};
 use aspen_guest::store;
@@ -14,7 +13,7 @@ use aspen_guest::store;
 aspen_guest::function!({ world: "leaderboard", path: "wit" });
 
 const NAME_BYTES_MAX: usize = 64;
-/// Players that are listed.
+/// Maximum number of players listed.
 const TOP_MAX: u32 = 100;
 
 /// The keys of one board.
@@ -90,12 +89,12 @@ impl Board {
         self.0.clone().part("player").part(player)
     }
 
-    /// Below it stand the players, the highest score first: the score turned round, the name.
+    /// Prefix for players in descending score order, keyed by inverted score and name.
     fn by_score(&self) -> Key {
         self.0.clone().part("by-score")
     }
 
-    /// Below it stand the counters of the scores that begin with these bytes and one more byte.
+    /// Prefix for the counters that extend the score prefix `start` by one byte.
     fn counters(&self, start: &[u8]) -> Key {
         self.0.clone().part("count").part(start)
     }
@@ -116,7 +115,7 @@ impl Board {
         self.count(score, |players| players - 1);
     }
 
-    /// Changes the four counters of a score. A counter of zero is not kept.
+    /// Updates a score's four counters, deleting any that reach zero.
     fn count(&self, score: u32, change: impl Fn(u64) -> u64) {
         let bytes = score.to_be_bytes();
         for (at, next) in bytes.iter().enumerate() {
@@ -132,8 +131,8 @@ impl Board {
         Standing { player, score, rank: 1 + self.players_ahead(score) }
     }
 
-    /// Returns the number of players with a higher score. At each length they are those whose score begins
-    /// alike and goes on with a greater byte.
+    /// Returns the number of players with a higher score. At each length, counts the scores with
+    /// the same prefix and a greater next byte.
     fn players_ahead(&self, score: u32) -> u64 {
         let bytes = score.to_be_bytes();
         let ahead_at = |(at, next): (usize, &u8)| {

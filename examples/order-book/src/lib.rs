@@ -1,12 +1,11 @@
 //! An order book: limit orders, price-time priority, matched in the call that places an order.
 //!
-//! Promises that the book is never crossed (each buyer offers less than each seller wants), that an
-//! order trades with the best price first and among equal prices with the oldest order, at the price
-//! of the older order, and that as much is bought as is sold. The log decides which order was first, the
-//! same on every replica.
-//! The market is the tag. Orders stand below `{MARKET} "buy"` and `{MARKET} "sell"` by rank and id,
-//! where the lowest rank is the best price, so the best order is the first key of a range.
-//! Leaves out who can pay, other kinds of orders, and traders who trade with themselves.
+//! Guarantees that the book is never crossed (every bid is below every ask) and that the quantities
+//! bought and sold are equal. An order matches the best price first, then the oldest order, and
+//! trades at the resting order's price. The log determines arrival order identically on every
+//! replica. The market is the tag. Orders are stored under `{MARKET} "buy"` and `{MARKET} "sell"`
+//! by rank and ID. The best price has the lowest rank, so the best order sorts first. Out of scope:
+//! credit checks, other order types and self-trade prevention.
 
 use aspen_guest::keys::{Key, KeyError};
 use aspen_guest::store;
@@ -15,9 +14,9 @@ use serde::{Deserialize, Serialize};
 aspen_guest::function!({ world: "order-book", path: "wit" });
 
 const NAME_BYTES_MAX: usize = 64;
-/// Trades of one call: two keys each, far below the 1,024 that a call may write.
+/// Maximum trades per call: two keys each, far below the 1,024 that a call may write.
 const TRADES_MAX: usize = 200;
-/// Orders of one side that are shown.
+/// Maximum orders shown per side.
 const SHOWN_MAX: u32 = 100;
 
 /// The value of an order in the book.
@@ -123,13 +122,13 @@ impl Market {
         self.0.clone().part(if side == Side::Buy { "buy" } else { "sell" })
     }
 
-    /// The rank of a buyer is turned round, because the highest price is the best to sell at.
+    /// A buy order's rank is inverted because the highest bid is the best.
     fn order(&self, side: Side, price: u64, id: u64) -> Key {
         let rank = if side == Side::Buy { u64::MAX - price } else { price };
         self.side(side).part(rank).part(id)
     }
 
-    /// The place of an order: the value is side and price.
+    /// The key that maps an order ID to its side and price.
     fn place(&self, id: u64) -> Key {
         self.0.clone().part("place").part(id)
     }
@@ -144,7 +143,8 @@ impl Market {
         })
     }
 
-    /// Trades an order of `side` with the other side. Returns the trades, and the quantity that is left.
+    /// Matches an order on `side` against the other side. Returns the trades and the remaining
+    /// quantity.
     fn trade(&self, side: Side, limit: u64, quantity: u64) -> Result<(Vec<Trade>, u64), KeyError> {
         let (mut trades, mut left) = (vec![], quantity);
         for order in self.orders(other(side)).take(TRADES_MAX) {

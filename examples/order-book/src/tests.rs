@@ -1,4 +1,4 @@
-//! Orders one by one, and traders under faults.
+//! Tests individual orders, and traders under faults.
 
 use aspen_guest::testing::{Harness, faults};
 
@@ -9,7 +9,7 @@ fn place(shard: &mut Harness, trader: &str, side: Side, price: u64, quantity: u6
     shard.call(place).unwrap()
 }
 
-/// Maker, price and quantity of each trade; what rests.
+/// Returns each trade's maker, price and quantity, and the resting quantity.
 fn outcome(placed: Placed) -> (Vec<(u64, u64, u64)>, u64) {
     let trades = placed.trades.iter().map(|trade| (trade.maker, trade.price, trade.quantity));
     (trades.collect(), placed.resting)

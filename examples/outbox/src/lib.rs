@@ -1,8 +1,9 @@
 //! An outbox: a function takes orders, and a worker outside of the store delivers each of them.
 //!
-//! Promises that an order is delivered if and only if it was taken, and counted as delivered once, however often the
-//! worker is killed. The function and the worker (`src/bin/outbox-worker.rs`) use the same keys. Leaves out a delivery
-//! that fails: the worker would try it again, or put it aside under another key.
+//! Guarantees that an order is delivered if and only if it was accepted, and is counted exactly
+//! once no matter how often the worker is killed. The function and the worker
+//! (`src/bin/outbox-worker.rs`) use the same keys. Out of scope: failed deliveries, which a worker
+//! would retry or move to another key.
 
 use aspen_guest::keys::Key;
 use aspen_guest::store;
@@ -44,7 +45,7 @@ impl Keys {
         Key::try_tagged(shop).map(Keys).map_err(|error| error.to_string())
     }
 
-    /// Below it stand the orders, by their numbers. The value is the item.
+    /// Prefix for orders, keyed by number. The value is the item.
     pub fn orders(&self) -> Key {
         self.0.clone().part("order")
     }

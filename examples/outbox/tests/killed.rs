@@ -1,4 +1,4 @@
-//! The worker is a process that is killed at random moments: every order is delivered, and counted once.
+//! Kills the worker process at random and checks that every order is delivered and counted once.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
 
@@ -15,7 +15,8 @@ use aspen_tests::guests::component;
 const ROUNDS: u64 = 12;
 const ORDERS: u64 = 10 * ROUNDS;
 
-/// The longest life of a worker after its round's orders: some workers outlive the takeover of one second.
+/// A worker's maximum lifetime after each round of orders. Some workers outlive the one-second
+/// takeover timeout.
 const LIFE_MS_MAX: u64 = 1_500;
 
 fn life(seed: u128, round: u64) -> Duration {
@@ -24,18 +25,18 @@ fn life(seed: u128, round: u64) -> Duration {
     Duration::from_millis(hasher.finish() % LIFE_MS_MAX)
 }
 
-fn worker(folder: &Path) -> Child {
-    let lines = std::fs::File::options().append(true).create(true).open(folder.join("lines"));
+fn worker(directory: &Path) -> Child {
+    let lines = std::fs::File::options().append(true).create(true).open(directory.join("lines"));
     let mut worker = Command::new(env!("CARGO_BIN_EXE_outbox-worker"));
-    worker.arg("shop").arg(folder.join("ticket")).stdout(lines.unwrap()).stderr(Stdio::null());
+    worker.arg("shop").arg(directory.join("ticket")).stdout(lines.unwrap()).stderr(Stdio::null());
     worker.spawn().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn outbox_delivers_every_order_though_workers_are_killed() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(3).await;
-    std::fs::write(folder.path().join("ticket"), cluster.ticket()).unwrap();
+    std::fs::write(directory.path().join("ticket"), cluster.ticket()).unwrap();
     let client = cluster.client().await;
     client.upload("outbox", component("outbox")).await.unwrap();
     let call = async |function: &str, arguments: &[Val]| {
@@ -44,7 +45,7 @@ async fn outbox_delivers_every_order_though_workers_are_killed() {
     let seed = UNIX_EPOCH.elapsed().unwrap().as_nanos();
     println!("seed {seed}");
     for round in 0..ROUNDS {
-        let mut worker = worker(folder.path());
+        let mut worker = worker(directory.path());
         for _ in 0..ORDERS / ROUNDS {
             call("order", &["shop".into(), "tea".into()]).await;
         }
@@ -52,17 +53,17 @@ async fn outbox_delivers_every_order_though_workers_are_killed() {
         worker.kill().unwrap();
         worker.wait().unwrap();
     }
-    let mut last = worker(folder.path());
+    let mut last = worker(directory.path());
     let report = |delivered: u64| format!("{{ordered: {ORDERS}, delivered: {delivered}}}");
-    let mut told = String::new();
-    while told != report(ORDERS) {
+    let mut reported = String::new();
+    while reported != report(ORDERS) {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        told = wave::text(&call("report", &["shop".into()]).await);
-        assert!((0..=ORDERS).any(|delivered| told == report(delivered)), "{told}");
+        reported = wave::text(&call("report", &["shop".into()]).await);
+        assert!((0..=ORDERS).any(|delivered| reported == report(delivered)), "{reported}");
     }
     last.kill().unwrap();
     last.wait().unwrap();
-    let lines = std::fs::read_to_string(folder.path().join("lines")).unwrap();
+    let lines = std::fs::read_to_string(directory.path().join("lines")).unwrap();
     let delivered: BTreeSet<&str> = lines.lines().collect();
     assert_eq!(delivered.len() as u64, ORDERS, "{lines}");
     client.close().await;

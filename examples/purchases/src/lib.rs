@@ -1,11 +1,10 @@
 //! Purchases of a music shop: running totals per customer and per month.
 //!
-//! Promises that a customer's `{CUSTOMER}/total` is always the sum of the months
-//! `{CUSTOMER}/YYYY-MM`, because one call writes both. The customer's number is the tag, so all
-//! keys of a customer live on one shard, and many customers spread over all shards.
-//! A value is text, `PURCHASES CDS CENTS`, to be read with `aspen get`.
-//! Leaves out repeats: equal purchases on one day are two purchases. Requests are applied once by
-//! the store itself.
+//! Guarantees that `{CUSTOMER}/total` always equals the sum of the monthly `{CUSTOMER}/YYYY-MM`
+//! keys, because one call writes both. The customer number is the tag, so each customer's keys are
+//! on one shard and customers are spread across shards. Values are text (`PURCHASES CDS CENTS`)
+//! that `aspen get` can display. Out of scope: deduplicating identical purchases on the same day.
+//! The store itself applies each request only once.
 
 use aspen_guest::store;
 
@@ -50,7 +49,7 @@ impl Guest for Purchases {
 
 aspen_guest::export!(Purchases);
 
-/// A customer becomes the tag of a key, so it cannot hold a brace.
+/// The customer is used as a key tag, so it cannot contain a brace.
 fn check_customer(customer: &str) -> Result<(), String> {
     let is_good = (1..=CUSTOMER_BYTES_MAX).contains(&customer.len())
         && customer.bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -58,17 +57,17 @@ fn check_customer(customer: &str) -> Result<(), String> {
 }
 
 fn check_date(date: &str) -> Result<(), String> {
-    let is_form = date.len() == 10
+    let is_format = date.len() == 10
         && date.bytes().enumerate().all(|(at, byte)| match at {
             4 | 7 => byte == b'-',
             _ => byte.is_ascii_digit(),
         });
     let part = |from: usize, to: usize| date[from..to].parse::<u32>().unwrap_or(0);
-    let is_date = is_form && (1..=days(part(0, 4), part(5, 7))).contains(&part(8, 10));
+    let is_date = is_format && (1..=days(part(0, 4), part(5, 7))).contains(&part(8, 10));
     if is_date { Ok(()) } else { Err(format!("date {date:?} is no date like 1997-01-31")) }
 }
 
-/// Returns the days of a month; 0 if the month does not exist.
+/// Returns the number of days in a month, or 0 for an invalid month.
 fn days(year: u32, month: u32) -> u32 {
     let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
     match month {
@@ -86,7 +85,7 @@ fn add(key: &str, bought: &Totals) -> Result<Totals, String> {
     Ok(totals)
 }
 
-/// Returns the sum of both, where an error names `key`.
+/// Adds two totals. `key` is used in error messages.
 fn sum(key: &[u8], before: &Totals, bought: &Totals) -> Result<Totals, String> {
     let overflow = || format!("{} would overflow", key.escape_ascii());
     let sum = |a: u64, b: u64| a.checked_add(b).ok_or_else(overflow);

@@ -1,10 +1,10 @@
-//! A rate limiter: token buckets that fill with the time of the log.
+//! A rate limiter using token buckets that refill according to log time.
 //!
-//! Promises that in any time `t` a bucket gives at most `capacity + per_second * t` tokens, to all callers
-//! together, and that it computes exactly: it counts thousandths of a token, for one token per second is a
-//! thousandth per millisecond. A refused request writes nothing.
-//! The bucket's name is the tag of its one key. Entry time never goes back, so a bucket never loses tokens.
-//! Leaves out buckets that are no longer used: they stay until somebody deletes them.
+//! Guarantees that a bucket grants at most `capacity + per_second * t` tokens in any interval `t`,
+//! across all callers. Arithmetic is exact: levels are in thousandths of a token, because one token
+//! per second is one thousandth per millisecond. A rejected request writes nothing. Each bucket is
+//! one key, tagged with its name. Entry time is monotonic, so a bucket never loses tokens. Out of
+//! scope: unused buckets, which remain until deleted.
 
 use aspen_guest::keys::Key;
 use aspen_guest::{context, store};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 aspen_guest::function!({ world: "rate-limiter", path: "wit" });
 
 const NAME_BYTES_MAX: usize = 64;
-/// Parts of a token that are counted.
+/// Units per token.
 const TOKEN: u64 = 1000;
 
 /// The value of `{BUCKET} "bucket"`.
@@ -74,8 +74,8 @@ fn find(key: &Key) -> Result<Bucket, String> {
 }
 
 impl Bucket {
-    /// Returns the present level, in thousandths of a token. Nothing overflows: a rate of 2^32 fills any
-    /// bucket long before a u64 is full, so the sum is cut at the capacity either way.
+    /// Returns the current level in thousandths of a token. Overflow is not a concern: at a rate of
+    /// 2^32, any bucket fills long before a u64 does, and the sum is capped at the capacity.
     fn level_now(&self) -> u64 {
         let gained = (context::time_ms() - self.at_ms).saturating_mul(self.per_second.into());
         self.level.saturating_add(gained).min(u64::from(self.capacity) * TOKEN)
@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(shard.revision(), 0);
     }
 
-    /// Takes and adds up what was given, in the same call.
+    /// Takes tokens and adds the granted amount to a total in the same call.
     fn take_and_count(tokens: u32) -> Result<(), String> {
         if RateLimiter::take("api".into(), tokens)?.allowed {
             let given = store::get_u64("{api}/given").unwrap_or(0);

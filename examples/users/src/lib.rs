@@ -1,12 +1,10 @@
-//! Users with a unique index and a secondary index, kept by the call that changes a user.
+//! Users with a unique index and a secondary index, maintained by the call that changes a user.
 //!
-//! Promises that no two users of a directory have one e-mail address, and that both indexes always agree
-//! with the users: one call writes all three, and nothing if it fails. No transaction is repeated: two
-//! clients that want one address at the same time cost two calls.
-//! The directory is the tag: all its keys live on one shard. Several directories, such as one for
-//! each customer of a service, spread over all shards.
-//! Leaves out addresses that are unique over all directories: that is an index with a tag of its
-//! own, and a call `--across`.
+//! Guarantees that email addresses are unique within a directory and that both indexes always match
+//! the users, because one call writes all three atomically. No retries are needed: two clients
+//! competing for an address cost two calls. The directory is the tag, so all of its keys are on one
+//! shard. Multiple directories, such as one per customer, are spread across shards. Out of scope:
+//! uniqueness across directories, which needs an index with its own tag and an `--across` call.
 
 use aspen_guest::keys::{Key, KeyError};
 use aspen_guest::store;
@@ -15,7 +13,7 @@ use serde::{Deserialize, Serialize};
 aspen_guest::function!({ world: "users", path: "wit" });
 
 const FIELD_BYTES_MAX: usize = 200;
-/// Users in one answer.
+/// Maximum users per response.
 const FOUND_MAX: usize = 100;
 
 /// The value of `{DIRECTORY} "user" ID`.
@@ -46,7 +44,7 @@ impl Guest for Users {
         if !directory.remove(id) {
             return Err(format!("no user {id}"));
         }
-        // If the new address is taken, the removal is undone with the call.
+        // If the new address is taken, the call aborts and the removal is rolled back.
         directory.insert(id, &record(user)?)
     }
 
@@ -99,7 +97,7 @@ impl Directory {
         self.0.clone().part("email").part(email)
     }
 
-    /// The secondary index: below it stand the ids, with empty values.
+    /// Prefix for the secondary index, whose entries are IDs with empty values.
     fn city(&self, city: &str) -> Key {
         self.0.clone().part("city").part(city)
     }
@@ -108,7 +106,7 @@ impl Directory {
         store::get_as(self.user(id))
     }
 
-    /// Returns a user that an index names.
+    /// Returns the user that an index entry refers to.
     fn found(&self, id: u64) -> Result<Found, String> {
         let record =
             self.get(id).ok_or_else(|| format!("an index names user {id}, who is gone"))?;
@@ -144,8 +142,8 @@ fn check_field(name: &str, text: String) -> Result<String, String> {
     if is_good { Ok(text) } else { Err(format!("{name} has 1 to {FIELD_BYTES_MAX} bytes")) }
 }
 
-/// Addresses that differ in capitals are one address. Letters beyond ASCII are left as they are:
-/// Unicode's tables would double the component.
+/// Addresses are case-insensitive for ASCII only, because Unicode tables would double the
+/// component's size.
 fn record(User { name, email, city }: User) -> Result<Record, String> {
     let email = check_field("e-mail", email)?.to_ascii_lowercase();
     if !email.contains('@') {
@@ -238,7 +236,7 @@ mod tests {
         assert_eq!(shard.revision(), 0);
     }
 
-    /// Every user has his two index keys, and there are no others.
+    /// Every user has two index keys, and there are no other index keys.
     fn indexes_agree() {
         let directory = Directory::new("d").unwrap();
         let mut expected = 0;

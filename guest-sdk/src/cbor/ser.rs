@@ -1,9 +1,9 @@
 //! Writes any serde type as a record.
 //!
-//! Refuses what a reader would get back differently: `Some(None)`, duplicate keys, and nesting
-//! beyond the reader's limit. The serializer stays "human readable", serde's default: serde reads
-//! tagged enums and flattened fields through a buffer that always is, so a `Uuid` in its compact
-//! encoding could be written there but never read.
+//! Rejects values that would not round-trip: `Some(None)`, duplicate keys, and nesting beyond the
+//! reader's limit. The serializer keeps serde's "human readable" default, because serde always uses
+//! that mode when it buffers tagged enums and flattened fields. A compactly encoded `Uuid` could
+//! otherwise be written there but never read.
 
 use std::ops::Range;
 
@@ -14,13 +14,13 @@ use super::token::{DEPTH_MAX, Error, NULL, PREFIX, Token, check_unique};
 /// Holds most records, so that the buffer does not have to grow.
 const CAPACITY: usize = 128;
 
-/// Returns the record of a value.
+/// Encodes a value as a record.
 pub(crate) fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
     write(value, false)
 }
 
-/// Fails for a value that serde_json would write with a loss: NaN, an infinity and `Some(None)`
-/// become `null`, and a flattened map can repeat the name of a field.
+/// Rejects values that serde_json would encode lossily: NaN, infinities and `Some(None)` become
+/// `null`, and a flattened map can repeat a field name.
 pub(crate) fn check_json<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
     write(value, true).map(drop)
 }
@@ -64,7 +64,7 @@ impl Writer {
         if self.depth > DEPTH_MAX { Err(Error::too_deep()) } else { Ok(()) }
     }
 
-    /// Opens the map of one entry that holds the payload of an enum variant.
+    /// Opens the single-entry map that holds an enum variant's payload.
     fn variant(&mut self, name: &str) -> Result<(), Error> {
         self.descend()?;
         self.token(Token::Map(1))?;

@@ -27,7 +27,7 @@ const FLOAT_16: u8 = 0xf9;
 const FLOAT_32: u8 = 0xfa;
 const FLOAT_64: u8 = 0xfb;
 
-/// The one NaN that is written: the sign and payload of a computed NaN depend on the processor.
+/// The canonical NaN. The sign and payload of a computed NaN depend on the processor.
 const NAN_BITS: u64 = 0x7ff8 << 48;
 
 #[derive(Clone, Copy, Debug, PartialEq)]

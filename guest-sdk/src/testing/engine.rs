@@ -1,7 +1,7 @@
 //! The client of `aspen test`: sends a call to the engine that runs the built component.
 //!
-//! The protocol is in `docs/design/aspen-test.md`. A test fails with a panic if the engine is
-//! missing or refuses a request; a fault of the function is a result.
+//! The protocol is described in `docs/design/aspen-test.md`. The test panics if the engine is
+//! missing or rejects a request; a function fault is returned as a result.
 
 use std::any::type_name;
 use std::io::{BufRead, BufReader, Write};
@@ -46,7 +46,7 @@ exports!(A B C D E F G H I J K L M N O P);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fault {
-    /// The text that a cluster gives to the caller.
+    /// The message that a cluster would return to the caller.
     pub message: String,
 }
 
@@ -110,7 +110,7 @@ fn request(world: &World, function: &Json, args: Vec<Json>) -> Json {
         "op": "call", "function": function, "args": args, "records": records.collect::<Json>(),
         "revision": world.revision.to_string(), "time_ms": world.time_ms.to_string(),
         "seed": world.seed.to_string(), "caller": hex(&world.caller),
-        "principal": world.principal, "roles": world.roles, "cross_shard": world.is_across,
+        "principal": world.principal, "roles": world.roles, "cross_shard": world.is_cross_shard,
     })
 }
 

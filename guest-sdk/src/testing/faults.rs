@@ -1,20 +1,20 @@
-//! A function under the faults that the clients of a cluster see, chosen from a seed.
+//! Seeded fault injection: tests a function under the faults that a cluster's clients can see.
 //!
-//! Clients are async blocks that make calls. Each step draws the client that goes on, so the calls of
-//! different clients are interleaved. Simulates, for each call:
-//! - a request that is lost, and a reply that is lost: the client asks again with the same request
-//!   id, and a call that was applied is not applied again but gives its first outcome;
-//! - a node that crashes in the middle of the call and restarts: nothing of the call is kept, all calls
-//!   that were applied are, and the client asks again;
-//! - no answer within the client's time ([`CallError::Unknown`]): the call was applied, or will be
-//!   later, or never, and the client cannot know;
-//! - a clock that jumps between steps, by up to an hour and never back;
-//! - a second replica: each call runs twice, and must return and write the same.
+//! Clients are async blocks that make calls. Each step runs a random client, which interleaves
+//! their calls. The simulation covers:
+//! - lost requests and replies: the client retries with the same request ID, and a call that was
+//!   already applied returns its original outcome;
+//! - a node crash and restart during a call: that call is discarded, applied calls survive, and the
+//!   client retries;
+//! - client timeouts ([`CallError::Unknown`]): the call may have been applied, may be applied
+//!   later, or may never be;
+//! - forward clock jumps of up to an hour between steps;
+//! - a second replica: each call runs twice and must produce the same result and writes.
 //!
-//! Invariants are checked after every call that was applied. Leaves out all that [`super::Harness`]
-//! leaves out, leases and times to live, sessions that end after an hour, stale reads, calls across
-//! shards and their conflicts, and other writers than calls. It simulates the rules of the cluster,
-//! not its code: that has tests of its own.
+//! Invariants are checked after every applied call. Out of scope: everything that
+//! [`super::Harness`] omits, leases and TTLs, session expiry after an hour, stale reads,
+//! cross-shard calls and their conflicts, and writers other than calls. This simulates the
+//! cluster's semantics; its implementation is tested separately.
 //!
 //! ```
 //! use aspen_guest::{store, testing::faults};
@@ -45,11 +45,11 @@ mod random;
 mod sim;
 mod world;
 
-/// The variable that names the one seed to replay.
+/// The environment variable that selects a single seed to replay.
 const SEED_VARIABLE: &str = "ASPEN_SEED";
 
-/// Runs the scenario once for each seed. At the first failure prints the seed and the steps that led to
-/// the failure, and panics as the scenario did. `ASPEN_SEED=n cargo test NAME` runs seed `n` alone.
+/// Runs the scenario once per seed. On the first failure, prints the seed and the preceding steps,
+/// then resumes the panic. `ASPEN_SEED=n cargo test NAME` runs only seed `n`.
 pub fn check(seeds: impl IntoIterator<Item = u64>, scenario: impl Fn(&mut Sim)) {
     let failure = match std::env::var(SEED_VARIABLE) {
         Ok(seed) => find([seed.parse().expect("ASPEN_SEED is a number")], scenario),
@@ -62,7 +62,8 @@ pub fn check(seeds: impl IntoIterator<Item = u64>, scenario: impl Fn(&mut Sim)) 
     }
 }
 
-/// Returns the first seed at which the scenario fails. With it a test shows that a scenario finds a defect.
+/// Returns the first seed for which the scenario fails. Use it to verify that a scenario detects a
+/// bug.
 pub fn find(seeds: impl IntoIterator<Item = u64>, scenario: impl Fn(&mut Sim)) -> Option<Failure> {
     seeds.into_iter().find_map(|seed| {
         let mut sim = Sim::seed(seed);
@@ -75,10 +76,10 @@ pub fn find(seeds: impl IntoIterator<Item = u64>, scenario: impl Fn(&mut Sim)) -
 /// A seed at which a scenario failed.
 #[derive(Debug)]
 pub struct Failure {
-    /// The seed that repeats this run.
+    /// The seed that reproduces this run.
     pub seed: u64,
     /// The steps, in order.
     pub steps: Vec<String>,
-    /// The panic of the scenario.
+    /// The scenario's panic payload.
     pub panic: Box<dyn Any + Send>,
 }

@@ -14,7 +14,7 @@ use super::world::{World, Writes};
 use crate::prefix::prefix_end;
 use crate::record::{Item, Versioned};
 
-/// A shard in memory.
+/// An in-memory shard.
 #[derive(Default)]
 pub struct Harness {
     world: World,
@@ -26,15 +26,15 @@ impl Harness {
         Self::default()
     }
 
-    /// Lets calls use keys of any tag from now on, as a call with `--across` does. Other calls panic at the first
-    /// key that has another tag than the keys before it: a node may have that key on another shard.
-    /// `context::revision` faults in such a call.
+    /// Allows subsequent calls to use keys with any tag, like `--across`; `context::revision` then
+    /// faults. By default, a call panics if it uses a second tag, because that key could be on
+    /// another shard.
     pub fn across(mut self) -> Self {
-        self.set_across();
+        self.set_cross_shard();
         self
     }
 
-    /// Returns the shard after one more commit, which wrote `value` to `key`.
+    /// Commits a write of `value` to `key` and returns the shard.
     pub fn with(mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.run(|| host::put(key.as_ref(), value.as_ref()));
         self
@@ -91,7 +91,7 @@ impl Harness {
         self.world.seed = self.world.seed.wrapping_add(1);
     }
 
-    /// Runs native code that returns a `result`: an `Err` throws its writes away.
+    /// Runs native code that returns a `result`. An `Err` discards its writes.
     pub fn call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.enter(function, Result::is_ok)
     }
@@ -111,16 +111,16 @@ impl Harness {
         value
     }
 
-    /// Lets calls use keys of any tag from now on.
-    pub(super) fn set_across(&mut self) {
-        self.world.is_across = true;
+    /// Allows subsequent calls to use keys with any tag.
+    pub(super) fn set_cross_shard(&mut self) {
+        self.world.is_cross_shard = true;
     }
 
-    /// Runs a function that is no call of a client, but looks at all keys.
+    /// Runs an inspection function, which unlike a client call can access all keys.
     pub(super) fn look<T>(&mut self, function: impl FnOnce(&mut Self) -> T) -> T {
-        let is_across = mem::replace(&mut self.world.is_across, true);
+        let is_cross_shard = mem::replace(&mut self.world.is_cross_shard, true);
         let result = function(self);
-        self.world.is_across = is_across;
+        self.world.is_cross_shard = is_cross_shard;
         result
     }
 
@@ -129,7 +129,7 @@ impl Harness {
         self.world.commit(writes);
     }
 
-    /// Runs a function and keeps nothing. Returns its result or its panic, and the writes that it made.
+    /// Runs a function without committing. Returns its result or panic, and its writes.
     pub(super) fn attempt<T>(
         &mut self,
         function: impl FnOnce() -> T,
@@ -144,8 +144,8 @@ impl Harness {
         (result, mem::take(&mut self.world.writes))
     }
 
-    /// Runs a function on a node that crashes after `host_calls` host calls, or at the latest when the
-    /// function ends: nothing is kept.
+    /// Runs a function on a node that crashes after `host_calls` host calls or when the function
+    /// returns, whichever is first. Nothing is committed.
     pub(super) fn crash_in<T>(&mut self, host_calls: u64, function: impl FnOnce() -> T) {
         self.world.host_calls_left = Some(host_calls);
         let (result, _) = self.attempt(function);
@@ -162,7 +162,7 @@ impl Harness {
         self.get_versioned(key).map(|found| found.value)
     }
 
-    /// Returns the value of a key with its history.
+    /// Returns a key's value, version and revisions.
     pub fn get_versioned(&self, key: impl AsRef<[u8]>) -> Option<Versioned> {
         self.world.records.get(key.as_ref()).cloned()
     }

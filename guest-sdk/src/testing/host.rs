@@ -1,6 +1,6 @@
-//! The host functions in a native test, on the world of the call that runs on this thread.
+//! Host functions for native tests. They operate on the current thread's running call.
 //!
-//! Promises that they panic where a node would end the call.
+//! Guarantees a panic wherever a node would abort the call.
 
 use std::cell::RefCell;
 use std::panic::resume_unwind;
@@ -19,7 +19,7 @@ thread_local! {
     static RUNNING: RefCell<Option<World>> = const { RefCell::new(None) };
 }
 
-/// Makes `world` that of the call which begins on this thread.
+/// Installs `world` for the call starting on this thread.
 pub(super) fn enter(world: World) {
     let nested = RUNNING.with_borrow_mut(|running| running.replace(world)).is_some();
     assert!(!nested, "a function cannot call another one");
@@ -31,7 +31,7 @@ pub(super) fn leave() -> World {
     world.expect("the world was put there before the call")
 }
 
-/// Gives the running call's world to `use_world`: one host call.
+/// Passes the running call's world to `use_world`. Counts as one host call.
 fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
     RUNNING.with_borrow_mut(|running| {
         let running = running.as_mut();
@@ -87,7 +87,7 @@ pub(crate) fn delete(key: &[u8]) -> bool {
     let existed = exists(key);
     with(|world| match world.records.contains_key(key) {
         true => world.write(key, None),
-        // Nothing was stored before this call: there is nothing left to write.
+        // The key did not exist before this call, so there is nothing to write.
         false => drop(world.writes.remove(key)),
     });
     existed
@@ -95,7 +95,7 @@ pub(crate) fn delete(key: &[u8]) -> bool {
 
 pub(crate) fn revision() -> u64 {
     with(|world| {
-        assert!(!world.is_across, "a cross-shard call has no revision until it commits");
+        assert!(!world.is_cross_shard, "a cross-shard call has no revision until it commits");
         world.revision + 1
     })
 }

@@ -1,7 +1,7 @@
-//! The limits of a call, as the harness keeps them.
+//! The per-call limits that the harness enforces.
 //!
-//! They repeat those of a node, which this crate does not depend on: `tests/tests/numbers.rs` compares
-//! them.
+//! These duplicate the node's limits to avoid a dependency. `tests/tests/numbers.rs` checks that
+//! they match.
 
 pub(super) const KEY_BYTES_MAX: usize = 1024;
 pub(super) const VALUE_BYTES_MAX: usize = 1 << 20;

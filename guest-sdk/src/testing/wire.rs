@@ -71,7 +71,7 @@ fn case(ty: &Json, is_it: impl Fn(&str) -> bool) -> Result<(&str, &Json), Error>
     Ok(cases.into_iter().find(|(name, _)| is_it(name)).ok_or(format!("no such case in {ty}"))?)
 }
 
-/// Takes one value off a record, and returns it as the protocol writes it.
+/// Consumes one value from a record and returns it in the protocol's encoding.
 fn encode(ty: &Json, input: &mut &[u8]) -> Result<Json, Error> {
     let (kind, inner) = kind(ty);
     let whole = *input;

@@ -1,7 +1,7 @@
 //! [`World`]: the records of a shard, and the writes of the call that runs on it.
 //!
-//! Promises versions and revisions as the state machine counts them; `tests/state_machine.rs` compares
-//! them.
+//! Guarantees the same versions and revisions as the state machine; `tests/state_machine.rs` checks
+//! this.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -18,8 +18,8 @@ pub(super) type Writes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 pub(super) struct World {
     pub records: BTreeMap<Vec<u8>, Versioned>,
     /// Calls may use keys of any tag.
-    pub is_across: bool,
-    /// The first key that the running call used: all others have its tag.
+    pub is_cross_shard: bool,
+    /// The first key used by the running call. All other keys must have the same tag.
     pub first_key: Option<Vec<u8>>,
     /// Writes of the running call.
     pub writes: Writes,
@@ -28,7 +28,7 @@ pub(super) struct World {
     pub revision: u64,
     pub time_ms: u64,
     pub seed: u64,
-    /// Draws of chance by the running call.
+    /// Number of random draws by the running call.
     pub draws: u64,
     pub caller: [u8; 32],
     pub principal: Option<String>,
@@ -55,24 +55,26 @@ impl World {
         self.revision += 1;
     }
 
-    /// Notes that the running call uses a key. Panics if the key has another tag than the keys before it.
+    /// Records that the running call uses a key. Panics if its tag differs from that of earlier
+    /// keys.
     pub(super) fn touch(&mut self, key: &[u8]) {
-        if self.is_across {
+        if self.is_cross_shard {
             return;
         }
         let first = self.first_key.get_or_insert_with(|| key.to_vec());
         let (first_text, text) = (first.escape_ascii(), key.escape_ascii());
         assert!(
             tag(first) == tag(key),
-            "key {text} has another tag than {first_text}, which the call used before: they may live on \
-             different shards. Give both one {{tag}}, or test calls across shards: Harness::across"
+            "key {text} has another tag than {first_text}, which the call used before: they may \
+             live on different shards. Give both one {{tag}}, or test calls across shards: \
+             Harness::across"
         );
     }
 
-    /// Notes that the running call scans a range. Panics unless the range is within the call's tag,
-    /// even if it holds no keys.
+    /// Records that the running call scans a range. Panics if the range extends outside the call's
+    /// tag, even if it is empty.
     pub(super) fn touch_range(&mut self, start: &[u8], end: Option<&[u8]>) {
-        if self.is_across || end.is_some_and(|end| end <= start) {
+        if self.is_cross_shard || end.is_some_and(|end| end <= start) {
             return;
         }
         let is_one_key = end.and_then(|end| end.strip_suffix(&[0])) == Some(start);
@@ -80,8 +82,8 @@ impl World {
         let is_within_tag = end.zip(tag_end).is_some_and(|(end, tag_end)| *end <= *tag_end);
         assert!(
             is_one_key || is_within_tag,
-            "the scan from \"{}\" can reach another tag: start the range with a whole {{tag}}, or test \
-             calls across shards: Harness::across",
+            "the scan from \"{}\" can reach another tag: start the range with a whole {{tag}}, or \
+             test calls across shards: Harness::across",
             start.escape_ascii()
         );
         self.touch(start);
@@ -136,7 +138,7 @@ impl World {
         page
     }
 
-    /// Adds a write to the running call. Panics if the call then writes too much.
+    /// Adds a write to the running call. Panics if this exceeds the write limits.
     pub(super) fn write(&mut self, key: &[u8], value: Option<Vec<u8>>) {
         self.writes.insert(key.to_vec(), value);
         let size = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| {
@@ -148,7 +150,8 @@ impl World {
     }
 }
 
-/// Returns the part of a key that decides its shard: the first braced part that is not empty, or the whole key.
+/// Returns the part of a key that decides its shard: the first braced part that is not empty, or
+/// the whole key.
 fn tag(key: &[u8]) -> &[u8] {
     braces(key).map_or(key, |inside| &key[inside])
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Makes a Debian package: debian.sh PROGRAM FOLDER [OPTION OF dpkg-deb ...]. Prints the package's file.
-# It has the program, its manual pages and completions, and a node as a service, which waits for the node's folder.
+# Makes a Debian package: debian.sh PROGRAM DIRECTORY [OPTION OF dpkg-deb ...]. Prints the package's file.
+# It has the program, its manual pages and completions, and a node as a service, which waits for the node's directory.
 set -euo pipefail
-program=$1 folder=$2
+program=$1 directory=$2
 shift 2
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(mktemp -d)
@@ -50,4 +50,4 @@ systemd-tmpfiles --create aspen.conf
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 END
 chmod 755 "$root/DEBIAN/postinst"
-dpkg-deb --root-owner-group "$@" --build "$root" "$folder" | sed -n "s/.* in '\(.*\)'\.$/\1/p"
+dpkg-deb --root-owner-group "$@" --build "$root" "$directory" | sed -n "s/.* in '\(.*\)'\.$/\1/p"

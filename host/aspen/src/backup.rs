@@ -1,8 +1,9 @@
-//! Backups: everything that a cluster holds, as of one moment or of every moment, in a folder of checked files.
+//! Full and continuous backups of a cluster, stored as a directory of checksummed files.
 //!
-//! `make.rs` copies a cluster that serves, `follow.rs` adds every change after that, `check.rs` compares a backup with its
-//! checksums, `restore.rs` makes a new cluster of it. `docs/backup-format.md` describes the folder for other programs.
-//! Promises that a folder with a manifest is complete, for the manifest is written last.
+//! `make.rs` copies a live cluster, `follow.rs` appends subsequent changes, `check.rs` verifies
+//! checksums, and `restore.rs` creates a new cluster from a backup. `docs/backup-format.md`
+//! specifies the format. Guarantees that a directory with a manifest is complete, because the
+//! manifest is written last.
 
 mod error;
 mod files;
@@ -13,8 +14,8 @@ mod hash;
 mod changes;
 mod functions;
 mod chain;
-mod moment;
-mod pace;
+mod restore_point;
+mod throttle;
 mod make;
 mod follow;
 mod recovered;
@@ -29,6 +30,6 @@ pub use follow::{FollowEvent, FollowOptions, follow};
 pub use hash::RecordsHash;
 pub use make::make;
 pub use manifest::{Manifest, Totals};
-pub use moment::ranges;
 pub use recovered::save_recovered;
 pub use restore::Restorable;
+pub use restore_point::ranges;

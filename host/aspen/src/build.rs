@@ -1,10 +1,10 @@
-//! Builds a function: from a Rust crate, from a folder in TypeScript or Python that `aspen new` made, or from
-//! a core module of another compiler, to a WebAssembly component.
+//! Builds a WebAssembly component from a Rust crate, a TypeScript or Python project created by
+//! `aspen new`, or another compiler's core module.
 //!
-//! Promises that a crate needs no settings of its own: crate type, profile, target and linker
-//! arguments are given here (`build/toolchain.rs`). A refusal names the import, the crate or the function,
-//! and the remedy (`build/module.rs`, `build/crates.rs`).
-//! Leaves out the check of the component: `aspen-functions` checks an upload.
+//! Guarantees that a crate needs no special configuration: `build/toolchain.rs` supplies the crate
+//! type, profile, target and linker arguments. Errors name the offending import, crate or function
+//! and the remedy (`build/module.rs`, `build/crates.rs`). Out of scope: validating the component,
+//! which `aspen-functions` does on upload.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ pub use self::error::BuildError;
 use self::error::{ComponentSnafu, FileSnafu, JavaScriptSnafu, NoCrateSnafu};
 pub use self::module::ModuleError;
 use self::module::encode;
-use self::target::TargetFolder;
+use self::target::TargetDirectory;
 use self::toolchain::Toolchain;
 pub use self::toolchain::{GUEST_HEAP_BYTES, GUEST_STACK_BYTES};
 
@@ -27,11 +27,11 @@ mod script;
 mod target;
 mod toolchain;
 
-/// The options of a build. The default fits a crate of its own and a member of a workspace alike.
+/// Build options. The defaults suit both standalone crates and workspace members.
 #[derive(Clone, Debug, Default)]
 pub struct BuildOptions {
-    /// Cargo's target folder; `target/guests` of the workspace if not given. Crates that are built in one
-    /// folder share their dependencies.
+    /// Cargo's target directory; defaults to the workspace's `target/guests`. Crates built in the
+    /// same directory share dependencies.
     pub target_dir: Option<PathBuf>,
     /// The exports of the world. The SDKs for Python and TypeScript need them; Rust does not.
     pub functions: Vec<FunctionSignature>,
@@ -41,19 +41,18 @@ pub struct BuildOptions {
 #[derive(Clone, Debug)]
 pub struct BuiltComponent {
     pub component: Vec<u8>,
-    /// Its file: in the folder of the core module, as `NAME.component.wasm`.
+    /// The output file, `NAME.component.wasm`, next to the core module.
     pub path: PathBuf,
 }
 
-/// Builds the function in `dir`. The messages of cargo, or of the SDK's script, go to this process's error
-/// output.
+/// Builds the function in `dir`. Output from cargo or the SDK's script goes to standard error.
 pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, BuildError> {
     if let Some(path) = script::run(dir, &options.functions)? {
         let component = fs::read(&path).context(FileSnafu { path: &path })?;
         return Ok(BuiltComponent { component, path });
     }
     let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap_or_default();
-    // Without a package, cargo would take the crate of a folder above.
+    // Without a package, cargo would use a crate from a parent directory.
     ensure!(
         manifest.lines().any(|line| line.trim_start().starts_with("[package]")),
         NoCrateSnafu { dir }
@@ -63,7 +62,7 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
     let root = toolchain.workspace(&dir)?;
     let target = options.target_dir.clone().unwrap_or_else(|| root.join("target/guests"));
     let crates = toolchain.crates(&dir)?;
-    let target = TargetFolder::open(&target).context(FileSnafu { path: target })?;
+    let target = TargetDirectory::open(&target).context(FileSnafu { path: target })?;
     let core = toolchain.compile(&dir, &root, &target, &crates)?;
     let module = fs::read(&core).context(FileSnafu { path: &core })?;
     let component = encode(&module);
@@ -79,8 +78,8 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
     Ok(BuiltComponent { component, path })
 }
 
-/// Makes a component of the core module in a file. Its world must be in a section of it, where
-/// bindings that `wit-bindgen` made put it, those for C too.
+/// Converts a core module file into a component. The module must embed its world in a section, as
+/// `wit-bindgen` bindings do, including those for C.
 pub fn componentize(core: &Path) -> Result<Vec<u8>, BuildError> {
     let module = fs::read(core).context(FileSnafu { path: core })?;
     encode(&module).context(ComponentSnafu { path: core })

@@ -30,8 +30,8 @@ use crate::commands::logs::{Logs, Stats};
 use crate::commands::metrics::Metrics;
 use crate::commands::node::Node;
 use crate::commands::quota::Quota;
-use crate::commands::rehearse::DryRun;
 use crate::commands::replay::Replay;
+use crate::commands::replay_call::DryRun;
 use crate::commands::restore::{Restore, Unpause};
 use crate::commands::route::Route;
 use crate::commands::schedules::{Schedule, Schedules, Unschedule};
@@ -44,26 +44,26 @@ use crate::commands::values::timeout;
 use crate::commands::verify::Verify;
 use crate::commands::{
     access, audit, backup, build, calls, changes, checkup, client_gen, cluster, compile_check,
-    components, dev, doctor, from_node, import, keys, leases, logs, metrics, node, quota, rehearse,
-    replay, restore, route, schedules, sign, status, test, top, txn, verify,
+    components, dev, doctor, from_node, import, keys, leases, logs, metrics, node, quota, replay,
+    replay_call, restore, route, schedules, sign, status, test, top, txn, verify,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
-/// The rules for text, for the help of `aspen`.
+/// The help section on text syntax.
 const TEXT: &str = r"Text:
   A key is written as `scan` prints it: \x00 is a byte, \\ a backslash, all else stands for itself.
   A value is the text itself; `put KEY -` reads any bytes, and `get` writes them, from and to files.
   A time is 500ms, 30s, 5m, 2h or 1d; a number alone is seconds.
   A text that begins with - stands behind --, as in `put key -- -text`; a negative number needs no --.";
 
-/// The place in the help of the options that all commands have: behind a command's own.
+/// Display order of the global options, which follow each command's own.
 const GLOBAL: usize = 100;
 
-/// The time for which a command that is done waits for its connections to end. A node that answers has closed
-/// its end within milliseconds; iroh would wait a second for an address at which nobody answers.
+/// How long a finished command waits for connections to close. A responsive node closes within
+/// milliseconds; iroh would wait a second for an unreachable address.
 const GOODBYE_WAIT: Duration = Duration::from_millis(200);
 
-/// The form of the log.
+/// The log format.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum LogFormat {
     Text,
@@ -76,8 +76,8 @@ pub enum LogFormat {
 #[command(version, propagate_version = true, arg_required_else_help = true)]
 #[command(after_help = format!("{TEXT}\n\n{EXIT_CODES}"))]
 pub struct Cli {
-    /// The cluster to talk to: a folder made by `aspen dev` or `aspen node`, a ticket's file, or a
-    /// ticket's text.
+    /// Cluster to connect to: a directory created by `aspen dev` or `aspen node`, a ticket file, or
+    /// a ticket string.
     #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_CONNECT", default_value = ".aspen")]
     pub connect: String,
 
@@ -85,13 +85,13 @@ pub struct Cli {
     #[arg(long, global = true, display_order = GLOBAL, value_name = "TIME", value_parser = timeout)]
     pub timeout: Option<Duration>,
 
-    /// Events to log on standard error, such as `warn` or `aspen_node=debug` [default: errors]. RUST_LOG
-    /// does the same.
+    /// Events to log on standard error, such as `warn` or `aspen_node=debug` [default: errors].
+    /// RUST_LOG does the same.
     #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG", value_name = "FILTER")]
     pub log: Option<String>,
 
-    /// The form of the log: lines for people, or a JSON object in each line.
-    #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG_FORMAT", value_name = "FORM", default_value = "text")]
+    /// Log format: human-readable text, or one JSON object per line.
+    #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG_FORMAT", value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
 
     #[command(subcommand)]
@@ -110,104 +110,105 @@ pub enum Command {
     Get(Get),
     /// Remove a key.
     Delete(Delete),
-    /// List keys and values in the order of keys.
+    /// List keys and values in key order.
     Scan(Scan),
-    /// Check and write several keys at once: everything or nothing.
+    /// Check and write several keys atomically.
     Txn(Txn),
-    /// Print every change of keys as it is committed; Ctrl-C ends it and tells where to go on.
+    /// Print changes as they are committed; Ctrl-C stops and prints a resume token.
     Watch(Watch),
-    /// Print the changes of a key that are kept, each with its time and its cause.
+    /// Print a key's retained changes, each with its time and cause.
     Versions(Versions),
-    /// Show how long changes are kept, or change that: for watch, versions and get --at.
+    /// Show or set how long changes are retained for watch, versions and get --at.
     Retention(Retain),
-    /// Save everything that the cluster holds, as of one moment, while it serves; or check a backup.
+    /// Take a consistent online backup of the cluster, or check a backup.
     Backup(Backup),
-    /// Make a new cluster of a backup.
+    /// Create a new cluster from a backup.
     Restore(Restore),
-    /// Let the schedules and consumers of a restored cluster go on.
+    /// Resume a restored cluster's schedules and consumers.
     Unpause(Unpause),
-    /// Print keys, values and versions as of one moment: JSON lines or CSV.
+    /// Print a consistent snapshot of keys, values and versions as JSON lines or CSV.
     Export(Export),
     /// Write keys and values from JSON lines or CSV, as `export` prints them.
     Import(Import),
-    /// Leases: keys that are removed together when no client keeps the lease alive.
+    /// Manage leases, which delete their keys unless a client keeps them alive.
     #[command(subcommand)]
     Lease(Lease),
-    /// Show the place of a key: its tag, the tag's hash, its shard, and the shard's leader.
+    /// Show where a key is stored: its tag, tag hash, shard and shard leader.
     Route(Route),
-    /// Show every node, and of each shard its leader, replicas, applied entries, size and rate.
+    /// Show every node, and each shard's leader, replicas, applied entries, size and rate.
     Status(Status),
-    /// Watch the cluster at work: requests, nodes, shards, functions and clients, on the whole terminal.
+    /// Show a live dashboard of requests, nodes, shards, functions and clients.
     Top(Top),
-    /// Print the figures of all nodes as Prometheus reads them; `aspen node --metrics-file` keeps them in a file.
+    /// Print all nodes' metrics in Prometheus format; see also `aspen node --metrics-file`.
     Metrics(Metrics),
-    /// Compare the whole state of all replicas; exit code 1 if a replica differs or is damaged, 3 if a
-    /// replica could not be asked.
+    /// Compare the full state of all replicas; exit with 1 if one differs or is corrupt, or 3 if
+    /// one is unreachable.
     Verify(Verify),
-    /// Check the cluster, or the folder of a node that does not run: say what is wrong and what to do.
+    /// Diagnose the cluster or a stopped node's directory, and suggest fixes.
     Doctor(Doctor),
-    /// Start a function in Rust, TypeScript or Python: WIT, code and tests.
+    /// Create a function project in Rust, TypeScript or Python, with WIT, code and tests.
     New(New),
     /// Build a function, or a core module, into a component.
     Build(Build),
-    /// Build a function and run its tests against the component, with a node's fuel, memory and tag rules.
+    /// Build a function and run its tests against the component, with a node's fuel, memory and tag
+    /// rules.
     Test(Test),
-    /// Sign a component for a name that demands signatures; needs no cluster.
+    /// Sign a component for an alias that requires signatures; works offline.
     Sign(Sign),
-    /// Upload a component and let a name point to it.
+    /// Upload a component and point an alias to it.
     Upload(Upload),
-    /// List the components by name.
+    /// List components by alias.
     Functions(Functions),
-    /// Show the components that a name points to and pointed to, the newest first.
+    /// Show an alias's current and previous components, newest first.
     History(History),
-    /// Let a name point to a component that was uploaded before.
+    /// Point an alias to a previously uploaded component.
     Alias(Alias),
-    /// Let a name point to the component that it pointed to before.
+    /// Point an alias back to its previous component.
     Rollback(Rollback),
-    /// Send a share of a name's calls to a second component, to try it; show the share or end it.
+    /// Route a percentage of an alias's calls to a canary component, or show or stop the canary.
     Canary(Canary),
-    /// Remove a name with its history, and the components that no other name has or had.
+    /// Remove an alias, its history, and any components that are no longer referenced.
     Remove(Remove),
     /// Show the functions of a component with their types.
     Describe(Describe),
-    /// Write a typed client of a component: in Rust, TypeScript or Python.
+    /// Generate a typed Rust, TypeScript or Python client for a component.
     ClientGen(ClientGen),
     /// Call a function: it runs next to the data and is applied exactly once.
     Call(Call),
-    /// Run a function that only reads: no log entry, and any replica may answer with --stale.
+    /// Run a read-only function without a log entry; with --stale, any replica can serve it.
     Query(Query),
-    /// Make the calls of the past again with another component, without effect: what would differ?
+    /// Replay past calls against another component without side effects, and report differences.
     DryRun(DryRun),
-    /// Let the cluster call a function by itself: at one moment, or again and again.
+    /// Schedule a one-time or recurring function call.
     Schedule(Schedule),
-    /// List the schedules: the call of each, its next run, and the result of its last run.
+    /// List schedules with their call, next run and last result.
     Schedules(Schedules),
-    /// End a schedule.
+    /// Remove a schedule.
     Unschedule(Unschedule),
     /// Print the log lines of calls, and the calls that faulted.
     Logs(Logs),
-    /// Run an entry of a stopped node's log once more: show its reads, writes, log lines and result.
+    /// Replay an entry from a stopped node's log and show its reads, writes, log lines and result.
     Replay(Replay),
-    /// Show for each function the number of its calls, their results, fuel and time.
+    /// Show call counts, results, fuel and time for each function.
     Stats(Stats),
-    /// Nodes, and the placement of replicas: show them, add, remove, move.
+    /// Manage nodes and replica placement.
     #[command(subcommand)]
     Cluster(Cluster),
-    /// Who may do what: roles, the keys of clients that have them, and their tickets.
+    /// Manage access control: roles, principals and tickets.
     Access(Access),
-    /// Bound the keys and bytes that are stored under a prefix, or show their use.
+    /// Limit the keys and bytes stored under a prefix, or show usage.
     Quota(Quota),
-    /// Print who changed the cluster and who was refused: when, from where, what.
+    /// Print the audit log of cluster changes and denied requests.
     Audit(Audit),
     /// Print the completions for a shell: `source <(aspen completions bash)`.
     Completions {
         /// The shell that will read the completions.
         shell: Shell,
     },
-    /// Write the manual pages into a folder: `aspen.1`, and one for each command.
+    /// Write the manual pages into a directory: `aspen.1`, and one for each command.
     Manual {
-        /// The folder; made if it does not exist.
-        folder: PathBuf,
+        /// Output directory; created if it does not exist.
+        directory: PathBuf,
     },
     /// Compile a component from standard input within limits; a node starts this for each upload.
     #[command(hide = true)]
@@ -235,10 +236,10 @@ impl Cli {
                 clap_complete::generate(*shell, &mut Cli::command(), "aspen", &mut text);
                 Some(done(std::io::Write::write_all(&mut std::io::stdout(), &text)))
             }
-            Command::Manual { folder } => {
-                let made = std::fs::create_dir_all(folder);
-                let made = made.and_then(|()| clap_mangen::generate_to(Cli::command(), folder));
-                let at = |error| std::io::Error::other(format!("{}: {error}", folder.display()));
+            Command::Manual { directory } => {
+                let made = std::fs::create_dir_all(directory);
+                let made = made.and_then(|()| clap_mangen::generate_to(Cli::command(), directory));
+                let at = |error| std::io::Error::other(format!("{}: {error}", directory.display()));
                 Some(done(made.map_err(at)))
             }
             _ => None,
@@ -275,17 +276,17 @@ impl Cli {
             Command::Access(options) if let Some(done) = options.run_alone() => done,
             command => {
                 let client = connect(&self.connect, self.timeout).await?;
-                // A watch ends well when its time is up, and what is looked at has no end.
-                let goes_on = matches!(
+                // A timeout is a normal exit for commands that watch or poll indefinitely.
+                let continues = matches!(
                     command,
                     Command::Watch(_)
                         | Command::Top(_)
                         | Command::Audit(Audit { follow: true, .. })
                         | Command::Status(Status { watch: Some(_), .. })
                 );
-                let limit = self.timeout.filter(|_| !goes_on);
+                let limit = self.timeout.filter(|_| !continues);
                 let done = within(limit, command.run_with(&client, self.timeout)).await;
-                // What is left ends with the process.
+                // Any remaining connections close when the process exits.
                 let _ = tokio_real::time::timeout(GOODBYE_WAIT, client.close()).await;
                 done
             }
@@ -325,7 +326,7 @@ impl Command {
             Command::Describe(options) => components::describe(client, options).await,
             Command::Call(options) => calls::call(client, options).await,
             Command::Query(options) => calls::query(client, options).await,
-            Command::DryRun(options) => rehearse::run(client, options).await,
+            Command::DryRun(options) => replay_call::run(client, options).await,
             Command::Schedule(options) => schedules::schedule(client, options).await,
             Command::Schedules(options) => schedules::list(client, options).await,
             Command::Unschedule(options) => schedules::unschedule(client, options).await,

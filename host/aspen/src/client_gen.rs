@@ -1,12 +1,12 @@
-//! A module with the types of a component's functions: in Rust, TypeScript or Python.
+//! Generates a typed Rust, TypeScript or Python client module for a component.
 //!
-//! Reads a component, WIT, or a cluster's description of an uploaded component, and writes a module that
-//! needs the client of its language alone. `aspen_client::typed` has the parts that all modules in Rust need: conversions, and
-//! the errors of a function that has changed meanwhile. `tests/src/typed` holds modules that are checked in,
-//! compared with the text that is written now, and called. Promises the same text for the same input
-//! on every machine, formatted as rustfmt would.
-//! WIT has names and comments, a component names alone, an uploaded one no names of types: each type is
-//! then named after its place. The command is in `commands/client_gen.rs`.
+//! The input is a component, WIT, or a cluster's description of an uploaded component. The output
+//! depends only on its language's client library. `aspen_client::typed` provides what Rust modules
+//! share: conversions, and errors for functions that have since changed. `tests/src/typed` holds
+//! checked-in modules that tests call and compare with the current output. Guarantees identical,
+//! rustfmt-formatted output on every machine. WIT provides names and comments, and a component only
+//! names. An uploaded component has no type names, so types are named after where they are used.
+//! The command is in `commands/client_gen.rs`.
 
 pub mod error;
 
@@ -43,13 +43,14 @@ fn write_in(language: Language, module: &Module) -> String {
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub language: Language,
-    /// The WIT world; may be left out if there is one alone.
+    /// The WIT world; optional if there is only one.
     pub world: Option<String>,
-    /// The name that calls use; the world's or the file's if `None`.
+    /// The alias to call; defaults to the world or file name.
     pub name: Option<String>,
 }
 
-/// Writes the module for a component's file, a WIT file or folder, or a crate's folder with its WIT in `wit`.
+/// Writes the module for a component's file, a WIT file or directory, or a crate's directory with
+/// its WIT in `wit`.
 pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenError> {
     let inside = path.join("wit");
     let path = if inside.is_dir() { &inside } else { path };

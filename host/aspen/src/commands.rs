@@ -1,6 +1,6 @@
-//! The commands, one file for each noun: the arguments of a subcommand stand with its handler.
+//! The subcommands, one file per noun. Each file defines both arguments and handlers.
 //!
-//! Most handlers take a client, ask, and print. Leaves out the choice of the handler (`cli.rs`).
+//! Most handlers send a request and print the response. Out of scope: dispatch (`cli.rs`).
 
 pub mod connect;
 pub mod values;
@@ -38,7 +38,7 @@ pub mod leases;
 pub mod logs;
 pub mod metrics;
 pub mod node;
-pub mod rehearse;
+pub mod replay_call;
 pub mod replay;
 pub mod restore;
 pub mod route;

@@ -3,7 +3,7 @@
 //! ```text
 //! DIR/ticket       how to connect; written when the cluster is made
 //! DIR/client.key   the key that the ticket carries
-//! DIR/node-N/      the nodes' folders, as `aspen node` uses them
+//! DIR/node-N/      the nodes' directories, as `aspen node` uses them
 //! ```
 
 use std::net::Ipv4Addr;
@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 use aspen_core::ids::NodeId;
 use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
 use aspen_net::{BoxFuture, PeerAddr, Ticket};
-use aspen_node::{Folder, Timing, secret_file};
+use aspen_node::{Directory, Timing, secret_file};
 use snafu::ensure;
 
-use crate::reach::Reach;
+use crate::listen_config::ListenConfig;
 use crate::server::{
     BoundServer, MismatchSnafu, Server, ServerError, check_factor, check_shards, random_cluster,
     same_shards, write_ticket,
 };
 
-/// The most nodes of a development cluster.
+/// Maximum number of nodes in a development cluster.
 pub const DEV_NODES_MAX: u16 = 7;
 
 /// A running development cluster.
@@ -31,8 +31,8 @@ pub struct DevCluster {
 }
 
 impl DevCluster {
-    /// Starts the cluster in `dir`; makes it first if it does not exist. `nodes`, `shards` and `factor`, if
-    /// given, must be those that it was made with.
+    /// Starts the cluster in `dir`, creating it if needed. If given, `nodes`, `shards` and `factor`
+    /// must match the existing cluster.
     pub fn start(
         dir: &Path,
         nodes: Option<u16>,
@@ -85,7 +85,7 @@ impl DevCluster {
         }
         let member = |server: &Server| (server.node().id(), server.address());
         let members: Vec<(NodeId, PeerAddr)> = self.servers.iter().map(member).collect();
-        // The first start may have ended before this step; later starts find it done.
+        // The first start may have been interrupted before this step, which is idempotent.
         if let Some(first) = self.servers.first() {
             first.node().initialize(&members).await?;
         }
@@ -120,11 +120,11 @@ impl DevCluster {
     }
 }
 
-fn folder(dir: &Path, node: usize) -> PathBuf {
+fn directory(dir: &Path, node: usize) -> PathBuf {
     dir.join(format!("node-{node}"))
 }
 
-fn any_port() -> Reach {
+fn any_port() -> ListenConfig {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
@@ -139,11 +139,11 @@ async fn create(
     let count = format!("a development cluster has 1 to {DEV_NODES_MAX} nodes, not {nodes}");
     ensure!((1..=DEV_NODES_MAX).contains(&nodes), MismatchSnafu { reason: count });
     let half = format!("{} was left half made; delete it and start again", dir.display());
-    let is_half = folder(dir, 1).join("node.json").exists();
+    let is_half = directory(dir, 1).join("node.json").exists();
     ensure!(!is_half, MismatchSnafu { reason: half });
     let mut bound = vec![];
     for node in 1..=usize::from(nodes) {
-        bound.push(BoundServer::open(&folder(dir, node), any_port()).await?);
+        bound.push(BoundServer::open(&directory(dir, node), any_port()).await?);
     }
     let client = secret_file(&dir.join("client.key"))?;
     let (cluster, peers) = (random_cluster(), bound.iter().map(BoundServer::address));
@@ -154,7 +154,7 @@ async fn create(
         identity.factor = factor;
         identity.peers.clone_from(&peers);
         identity.clients.push(client.public());
-        bound.folder().create(&identity)?;
+        bound.directory().create(&identity)?;
     }
     let ticket = Ticket::new(cluster, peers, Some(client))?;
     write_ticket(&dir.join("ticket"), &ticket)?;
@@ -167,12 +167,12 @@ async fn reopen(
     shards: Option<u16>,
     factor: Option<u8>,
 ) -> Result<Vec<BoundServer>, ServerError> {
-    let has = (1..).take_while(|node| folder(dir, *node).exists()).count();
+    let has = (1..).take_while(|node| directory(dir, *node).exists()).count();
     if let Some(wanted) = nodes.filter(|wanted| usize::from(*wanted) != has) {
         let reason = format!("{} has {has} nodes, not {wanted}", dir.display());
         return MismatchSnafu { reason }.fail();
     }
-    let made = Folder::open(folder(dir, 1))?.identity()?;
+    let made = Directory::open(directory(dir, 1))?.identity()?;
     same_shards(dir, made.shards, shards)?;
     if let Some(wanted) = factor.filter(|wanted| *wanted != made.factor) {
         let made = made.factor;
@@ -181,7 +181,7 @@ async fn reopen(
     }
     let mut bound = vec![];
     for node in 1..=has {
-        bound.push(BoundServer::open(&folder(dir, node), any_port()).await?);
+        bound.push(BoundServer::open(&directory(dir, node), any_port()).await?);
     }
     Ok(bound)
 }

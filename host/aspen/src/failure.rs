@@ -1,6 +1,6 @@
-//! The end of a command that does not succeed: a message and an exit code.
+//! Command failures, each with a message and an exit code.
 //!
-//! Promises an exit code for every error of the client. Leaves out printing (`main.rs`).
+//! Guarantees an exit code for every client error. Out of scope: printing (`main.rs`).
 
 use aspen_client::{CallError, ConnectError, RequestError, WriteError};
 use aspen_core::protocol::ErrorReply;
@@ -11,37 +11,37 @@ use aspen_core::refusal::Refusal;
 pub enum Failure {
     /// Refused, by the cluster or by this program: exit code 1.
     Refused {
-        /// The text for the user; empty if the output has said all.
+        /// The message for the user; empty if the output already explains the failure.
         message: String,
     },
     /// Wrong usage: exit code 2.
     Usage {
-        /// The text for the user.
+        /// The message for the user.
         message: String,
     },
     /// The cluster was not reached: exit code 3.
     NotReached {
-        /// The text for the user.
+        /// The message for the user.
         message: String,
     },
     /// A key, name, function or other thing does not exist: exit code 4.
     NotFound {
-        /// The text for the user.
+        /// The message for the user.
         message: String,
     },
     /// An expectation does not hold, and nothing was written: exit code 5.
     Conflict {
-        /// The text for the user.
+        /// The message for the user.
         message: String,
     },
     /// The function returned its error case: exit code 6.
     Returned {
-        /// The text for the user.
+        /// The message for the user.
         message: String,
     },
     /// The function failed: exit code 7.
     Faulted {
-        /// The text for the user.
+        /// The message for the user.
         message: String,
     },
 }
@@ -115,7 +115,7 @@ impl From<ConnectError> for Failure {
     }
 }
 
-/// Returns the failure of a command that the state machine did not try.
+/// Returns the failure for a command that the state machine rejected.
 fn refused(refusal: &Refusal, message: String) -> Failure {
     match refusal {
         Refusal::ComponentUnknown | Refusal::FunctionUnknown => Failure::NotFound { message },

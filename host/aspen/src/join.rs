@@ -1,7 +1,7 @@
-//! One node per process: it founds a cluster, joins one, or starts again.
+//! Runs one node per process: bootstraps a cluster, joins one, or restarts.
 //!
-//! Promises that a start which is refused leaves the folder as it was, and that a choice which the folder's
-//! node cannot follow is refused with both values.
+//! Guarantees that a rejected start leaves the directory unchanged, and that an option that
+//! conflicts with the existing node is rejected with an error showing both values.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,39 +10,40 @@ use aspen_client::{Client, Options, RequestError};
 use aspen_core::ids::NodeId;
 use aspen_core::protocol::ClusterInfo;
 use aspen_net::{PeerAddr, Secret, Ticket};
-use aspen_node::{Folder, Identity, ShardedRaftNode, Timing, secret_file};
+use aspen_node::{Directory, Identity, ShardedRaftNode, Timing, secret_file};
 use snafu::{ResultExt, ensure};
 
+use crate::listen_config::ListenConfig;
 use crate::member::{keep_ticket, removed, was_removed};
-use crate::reach::Reach;
 use crate::server::{
     BoundServer, JoinSnafu, MismatchSnafu, Server, ServerError, check_factor, check_shards, found,
     same_shards, write_ticket,
 };
 
-/// The time for which the wait for a joining node bears a cluster that does not answer.
+/// How long a joining node tolerates an unresponsive cluster.
 const JOIN_LIMIT: Duration = Duration::from_secs(3600);
 
-/// Founds a cluster with this one node and serves it.
+/// Bootstraps and serves a single-node cluster.
 pub async fn init(
     dir: &Path,
-    reach: Reach,
+    listen_config: ListenConfig,
     shards: u16,
     factor: u8,
 ) -> Result<Server, ServerError> {
     check_shards(shards)?;
     check_factor(factor)?;
-    let folder = Folder::open(dir)?;
-    folder.must_be_free()?;
-    let bound = BoundServer::bind(folder, reach).await?;
-    let is_founded = become_founder(&bound, shards, factor);
+    let directory = Directory::open(dir)?;
+    directory.must_be_free()?;
+    let bound = BoundServer::bind(directory, listen_config).await?;
+    let is_founded = become_bootstrap_node(&bound, shards, factor);
     let server = serve(unless_failed(bound, is_founded).await?).await?;
     server.node().founded().await;
     Ok(server)
 }
 
-/// Founds a cluster with this one node, lets `fill` bring its data, and stops the node. The node serves nobody meanwhile, and
-/// starts later only if `fill` has succeeded. A folder whose filling was interrupted begins anew.
+/// Bootstraps a single-node cluster, loads its data with `fill`, and stops the node. The node
+/// serves no clients during the load and can start later only if `fill` succeeded. An interrupted
+/// load restarts from scratch.
 pub async fn init_filled<T, E>(
     dir: &Path,
     shards: u16,
@@ -53,8 +54,8 @@ pub async fn init_filled<T, E>(
     let filled = fill(server.node()).await;
     server.stop().await;
     if filled.is_ok() {
-        let folder = Folder::open_existing(dir)?;
-        folder.save(&Identity { is_restoring: false, ..folder.identity()? })?;
+        let directory = Directory::open_existing(dir)?;
+        directory.save(&Identity { is_restoring: false, ..directory.identity()? })?;
     }
     Ok(filled)
 }
@@ -62,11 +63,11 @@ pub async fn init_filled<T, E>(
 async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, ServerError> {
     check_shards(shards)?;
     check_factor(factor)?;
-    let folder = Folder::open(dir)?;
-    folder.clear_half_restored()?;
-    folder.must_be_free()?;
-    let bound = BoundServer::bind(folder, Reach::default()).await?.to_be_restored();
-    let is_founded = become_founder(&bound, shards, factor);
+    let directory = Directory::open(dir)?;
+    directory.clear_half_restored()?;
+    directory.must_be_free()?;
+    let bound = BoundServer::bind(directory, ListenConfig::default()).await?.to_be_restored();
+    let is_founded = become_bootstrap_node(&bound, shards, factor);
     let server = unless_failed(bound, is_founded).await?.start(Timing::default()).await?;
     let (node, address) = (server.node().clone(), server.address());
     if let Err(error) = node.initialize(&[(node.id(), address)]).await {
@@ -77,8 +78,8 @@ async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, S
     Ok(server)
 }
 
-fn become_founder(bound: &BoundServer, shards: u16, factor: u8) -> Result<(), ServerError> {
-    let dir = bound.folder().path();
+fn become_bootstrap_node(bound: &BoundServer, shards: u16, factor: u8) -> Result<(), ServerError> {
+    let dir = bound.directory().path();
     let client = secret_file(&dir.join("client.key"))?;
     let identity = found(bound, shards, factor, &client)?;
     let ticket = Ticket::new(identity.cluster, vec![bound.address()], Some(client))?;
@@ -99,42 +100,46 @@ async fn unless_failed(
     }
 }
 
-/// Joins the cluster of `ticket` as a new node and serves it; starts the folder's node again if it is one of
-/// that cluster. Its replicas come later: see [`wait_for_replicas`].
-pub async fn join(dir: &Path, reach: Reach, ticket: &Ticket) -> Result<Server, ServerError> {
-    join_within(dir, reach, ticket, Options::default()).await
+/// Joins the cluster in `ticket` as a new node, or restarts the directory's node if it is already a
+/// member. Replicas arrive later; see [`wait_for_replicas`].
+pub async fn join(
+    dir: &Path,
+    listen_config: ListenConfig,
+    ticket: &Ticket,
+) -> Result<Server, ServerError> {
+    join_within(dir, listen_config, ticket, Options::default()).await
 }
 
-/// Does as [`join`], with time limits of the caller.
+/// Like [`join`], but with caller-supplied timeouts.
 pub async fn join_within(
     dir: &Path,
-    reach: Reach,
+    listen_config: ListenConfig,
     ticket: &Ticket,
     options: Options,
 ) -> Result<Server, ServerError> {
-    let folder = Folder::open(dir)?;
-    if folder.is_occupied() {
-        let (has, wanted) = (folder.identity()?.cluster, ticket.cluster());
+    let directory = Directory::open(dir)?;
+    if directory.is_occupied() {
+        let (has, wanted) = (directory.identity()?.cluster, ticket.cluster());
         let dir = dir.display();
         let reason =
             format!("{dir} has a node of cluster {has:032x}, the ticket is of {wanted:032x}");
         ensure!(has == wanted, MismatchSnafu { reason });
-        return resume(folder, reach).await;
+        return resume(directory, listen_config).await;
     }
-    folder.must_be_free()?;
+    directory.must_be_free()?;
     let client = Client::connect_with(ticket, options).await?;
-    let joined = enter(folder, reach, &client, ticket).await;
+    let joined = enter(directory, listen_config, &client, ticket).await;
     client.close().await;
     serve(joined?).await
 }
 
 async fn enter(
-    folder: Folder,
-    reach: Reach,
+    directory: Directory,
+    listen_config: ListenConfig,
     client: &Client,
     ticket: &Ticket,
 ) -> Result<BoundServer, ServerError> {
-    let bound = BoundServer::bind(folder, reach).await?;
+    let bound = BoundServer::bind(directory, listen_config).await?;
     let is_member = become_member(&bound, client, ticket).await;
     unless_failed(bound, is_member).await
 }
@@ -145,11 +150,11 @@ async fn become_member(
     ticket: &Ticket,
 ) -> Result<(), ServerError> {
     // The secret that admits the node is not kept: it would outlast the node's removal.
-    let (secret, operator) = (bound.folder().secret()?, Secret::generate());
+    let (secret, operator) = (bound.directory().secret()?, Secret::generate());
     let added = client.join_node(&bound.address(), &secret, operator.public()).await;
     if !matches!(added, Err(RequestError::Refused { .. })) {
         // The cluster may know the key from now on: another attempt must have the same.
-        bound.folder().keep();
+        bound.directory().keep();
     }
     let (node, clients) = added.context(JoinSnafu)?;
     let is_in = |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
@@ -163,22 +168,26 @@ async fn become_member(
     let nodes = [bound.address()].into_iter().chain(others);
     let nodes = nodes.take(aspen_net::limits::TICKET_NODES_MAX).collect();
     let own = Ticket::new(ticket.cluster(), nodes, Some(operator))?;
-    write_ticket(&bound.folder().path().join("ticket"), &own)?;
-    bound.folder().create(&identity)?;
+    write_ticket(&bound.directory().path().join("ticket"), &own)?;
+    bound.directory().create(&identity)?;
     Ok(())
 }
 
-/// Starts the node of a folder again. `shards`, if given, must be the number of its cluster.
-pub async fn restart(dir: &Path, reach: Reach, shards: Option<u16>) -> Result<Server, ServerError> {
-    let folder = Folder::open(dir)?;
-    same_shards(dir, folder.identity()?.shards, shards)?;
-    resume(folder, reach).await
+/// Restarts the node in a directory. If given, `shards` must match the cluster's shard count.
+pub async fn restart(
+    dir: &Path,
+    listen_config: ListenConfig,
+    shards: Option<u16>,
+) -> Result<Server, ServerError> {
+    let directory = Directory::open(dir)?;
+    same_shards(dir, directory.identity()?.shards, shards)?;
+    resume(directory, listen_config).await
 }
 
-/// Starts the node of a folder again, unless it was removed meanwhile.
-async fn resume(folder: Folder, reach: Reach) -> Result<Server, ServerError> {
-    let (identity, dir) = (folder.identity()?, folder.path().to_path_buf());
-    let bound = BoundServer::bind(folder, reach).await?;
+/// Restarts the node in a directory, unless it has been removed.
+async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Server, ServerError> {
+    let (identity, dir) = (directory.identity()?, directory.path().to_path_buf());
+    let bound = BoundServer::bind(directory, listen_config).await?;
     let (server, is_removed) = tokio_real::join!(serve(bound), was_removed(&dir, &identity));
     let server = server?;
     let (map, node) = (server.node().map(), identity.node);
@@ -186,7 +195,7 @@ async fn resume(folder: Folder, reach: Reach) -> Result<Server, ServerError> {
         server.stop().await;
         return Err(removed(node));
     }
-    // Others may use the ticket as soon as the node is ready, also if it has moved.
+    // The ticket must be usable as soon as the node is ready, even if it has moved.
     keep_ticket(&server);
     Ok(server)
 }
@@ -194,7 +203,7 @@ async fn resume(folder: Folder, reach: Reach) -> Result<Server, ServerError> {
 async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
     let server = bound.serve(Timing::default()).await?;
     let (node, address) = (server.node().clone(), server.address());
-    // The first start may have ended before this step; later starts find it done.
+    // The first start may have been interrupted before this step, which is idempotent.
     if node.id() == NodeId::new(1)
         && let Err(error) = node.initialize(&[(node.id(), address)]).await
     {
@@ -204,7 +213,7 @@ async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
     Ok(server)
 }
 
-/// Waits until the node has the replicas of its target. The replicas arrive without this wait too.
+/// Waits until the node has its assigned replicas. They arrive whether or not anyone waits.
 pub async fn wait_for_replicas(ticket: &Ticket, node: NodeId) -> Result<(), RequestError> {
     let options = Options { limit: JOIN_LIMIT, ..Options::default() };
     let Ok(client) = Client::connect_with(ticket, options).await else { return Ok(()) };

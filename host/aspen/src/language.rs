@@ -1,4 +1,4 @@
-//! The languages that Aspen writes for its users: functions, and typed clients.
+//! The languages supported for function templates and typed clients.
 
 use std::fmt;
 

@@ -1,20 +1,20 @@
-//! The parts of the `aspen` program, for its tests, the demonstration and the benchmarks.
+//! The library behind the `aspen` binary, also used by tests, the demo and the benchmarks.
 //!
-//! The program itself is `main.rs`. Leaves out everything that the other crates offer already. Start
+//! The entry point is `main.rs`. Out of scope: anything the other crates already provide. Start
 //! reading at [`cli`].
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
-//! - `failure`: the end of a command that does not succeed
+//! Modules in dependency order; each may import only earlier ones:
+//! - `failure`: command failures and exit codes
 //! - `print`: lines, sizes, times and records on standard output
 //! - `txn_words`, `txn_print`, `txn_text`: transactions as text
 //! - `language`: the languages of functions and clients
 //! - `build`, `scaffold`: new functions and their components
 //! - `test_engine`: runs a component for the tests of its project
-//! - `client_gen`: typed clients of components
-//! - `reach`, `server`, `member`, `dev`, `join`: nodes in this process
-//! - `metrics`: the figures of nodes as Prometheus reads them
+//! - `client_gen`: typed client generation
+//! - `listen_config`, `server`, `member`, `dev`, `join`: nodes in this process
+//! - `metrics`: node metrics in Prometheus format
 //! - `health`: the checks of a running cluster
-//! - `backup`: everything of a cluster in a folder, and a new cluster of it
+//! - `backup`: cluster backup and restore
 //! - `commands`: the arguments and the handler of each subcommand
 //! - `cli`: the command line
 
@@ -49,7 +49,7 @@ pub mod test_engine;
 pub mod client_gen;
 
 #[cfg(not(madsim))]
-pub mod reach;
+pub mod listen_config;
 #[cfg(not(madsim))]
 pub mod server;
 #[cfg(not(madsim))]

@@ -14,17 +14,17 @@ use tracing_subscriber::EnvFilter;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Errors of Aspen, and the slow requests if a node logs them. A request that a stopping replica did not take is none, nor is
-/// a socket of iroh that ends with its process, nor a change of members that is tried again.
+/// Logs Aspen's errors and, if enabled, slow requests. Excludes requests rejected by a stopping
+/// replica, iroh sockets closing at exit, and membership changes that will be retried.
 const LOG_DEFAULT: &str = "error,aspen_node::slow=warn,openraft::raft::raft_inner=off,iroh::socket=off,openraft::raft::api::management=off";
 
-/// The time for which the end waits for work that blocks a thread: a process that compiles an upload is ended
-/// in some milliseconds, while a host name may be looked up for much longer.
+/// How long shutdown waits for blocking work. Killing a compiler process takes milliseconds, but a
+/// host name lookup can take much longer.
 const END_WAIT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    // Nodes need many; `restore` and `backup from-node` run one too.
+    // Nodes need many open files, and `restore` and `backup from-node` also run a node.
     allow_all();
     if let Some(code) = cli.run_alone() {
         return code;
@@ -33,7 +33,7 @@ fn main() -> ExitCode {
     let filter = match EnvFilter::try_new(wanted.as_deref().unwrap_or(LOG_DEFAULT)) {
         Ok(filter) => filter,
         Err(error) => {
-            eprintln!("aspen: --log or RUST_LOG is no filter: {error}");
+            eprintln!("aspen: --log or RUST_LOG is not a filter: {error}");
             return ExitCode::from(2);
         }
     };

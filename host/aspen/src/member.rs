@@ -1,16 +1,16 @@
-//! The duties of a running node about its place in the cluster, besides serving.
+//! Cluster membership maintenance for a running node.
 //!
 //! ```text
-//! the map has another address     does another process answer there? Then this folder is a copy. Else
-//!                                 this node has moved, and tells the others
-//! no leader of the system group   was this node removed? The members say
-//! the map lacks this node         a node that hears so from the leader says it, and waits to be stopped.
-//!                                 One that no leader knows any more ends
-//! the members change              the ticket in the folder names them all
+//! the map has another address   if another process responds there, this directory is a copy;
+//!                               otherwise this node has moved and notifies the others
+//! no system group leader        ask the members whether this node was removed
+//! this node is not in the map   if the leader says so, report it and wait to be stopped;
+//!                               if no leader knows this node anymore, exit
+//! the membership changes        update the directory's ticket to list all members
 //! ```
 //!
-//! Promises that a node which must not run ends with the reason and the remedy. Leaves out the changes of
-//! the map (`aspen-node`).
+//! Guarantees that a node that must not run exits with a reason and a remedy. Out of scope: changes
+//! to the map (`aspen-node`).
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,23 +24,24 @@ use tokio_real::time::timeout;
 
 use crate::server::{MismatchSnafu, Server, ServerError, must_be_alone, write_ticket};
 
-/// The interval at which a node looks if it is in touch with its cluster.
+/// How often a node checks its contact with the cluster.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// The time that the members may take to say if a node was removed. A cluster that starts as a whole has
-/// none that answers: each node waits so long.
+/// Timeout for asking the members whether this node was removed. When the entire cluster starts
+/// together, no member responds and every node waits this long.
 const ASK_WAIT: Duration = Duration::from_secs(1);
 
-/// Follows the cluster until the node must not run any more, and returns the reason. `hints` are addresses
-/// of members that may be newer than those that the node knows.
+/// Tracks membership until the node must stop, and returns the reason. `hints` are member addresses
+/// that may be newer than those the node knows.
 pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
-    let (node, own, dir) = (server.node(), server.address(), server.folder().path());
+    let (node, own, dir) = (server.node(), server.address(), server.directory().path());
     let (mut silent, mut was_led, mut is_removed) = (server.silent(), false, false);
     loop {
         let map = node.map();
         was_led |= node.is_led();
         if is_removed || map.placement.has_removed(node.id()) {
-            // The log of a removed node may end with its removal, which the node applies after its start.
+            // The log of a removed node may end with its removal, which the node applies after its
+            // start.
             if !was_led {
                 return removed(node.id());
             }
@@ -50,17 +51,18 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
         }
         keep_ticket(server);
         let address = own.to_string();
-        // A node that has no map yet, or one from before it joined, must be found too: the map comes to it.
+        // A node with no map, or one that predates its join, must also be reachable to receive the
+        // map.
         if map.placement.address(node.id()) != Some(address.as_str()) {
             silent = match must_be_alone(node, own, silent.unwrap_or(own), silent).await {
                 Ok(silent) => silent,
                 Err(copy) => return copy,
             };
-            node.tell_address(hints).await;
+            node.announce_address(hints).await;
         }
-        // If nothing changes, it looks again all the same.
+        // Check again periodically even if nothing changes.
         let _ = timeout(LOOK_EVERY, node.map_after(map.epoch)).await;
-        let identity = server.folder().identity().ok().filter(|_| !node.is_led());
+        let identity = server.directory().identity().ok().filter(|_| !node.is_led());
         is_removed = match identity {
             Some(identity) => was_removed(dir, &identity).await,
             None => false,
@@ -68,13 +70,13 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
     }
 }
 
-/// Returns the refusal of a node that was removed.
+/// Returns the error for a removed node.
 pub fn removed(node: NodeId) -> ServerError {
-    let reason = format!("node {node} was removed from its cluster: join with an empty folder");
+    let reason = format!("node {node} was removed from its cluster: join with an empty directory");
     MismatchSnafu { reason }.build()
 }
 
-/// Asks the members if the node of this folder was removed. Returns false if no member answers.
+/// Asks the members if the node of this directory was removed. Returns false if no member answers.
 pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
     let Some(ticket) = ticket_of(dir) else { return false };
     let others = ticket.nodes().iter().chain(&identity.peers);
@@ -102,9 +104,10 @@ fn ticket_of(dir: &Path) -> Option<Ticket> {
     std::fs::read_to_string(dir.join("ticket")).ok()?.trim().parse().ok()
 }
 
-/// Lets the ticket in the folder name the members, this node first. A ticket that was taken away stays away.
+/// Updates the directory's ticket to list the members, this node first. A deleted ticket is not
+/// recreated.
 pub fn keep_ticket(server: &Server) {
-    let (own, dir, map) = (server.address(), server.folder().path(), server.node().map());
+    let (own, dir, map) = (server.address(), server.directory().path(), server.node().map());
     let Some(ticket) = ticket_of(dir) else { return };
     let members = map.placement.nodes.values();
     let members: Vec<PeerAddr> = members.filter_map(|node| node.address.parse().ok()).collect();

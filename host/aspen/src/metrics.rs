@@ -1,8 +1,9 @@
-//! The figures of nodes in the texts that Prometheus reads.
+//! Node metrics in the Prometheus exposition formats.
 //!
-//! Two forms, for no text is valid in both: the text format 0.0.4, which the textfile collector and `promtool` read, and
-//! OpenMetrics 1.0. Promises that the help of a family is the same on all nodes, for the collector drops a file with another
-//! one, and that no key, value or public key is in a label. Leaves out where the text goes (`commands/metrics.rs`).
+//! Supports two incompatible formats: text format 0.0.4, which the textfile collector and
+//! `promtool` read, and OpenMetrics 1.0. Guarantees that a family's help text is identical on all
+//! nodes, because the collector drops files that disagree, and that labels contain no keys, values
+//! or public keys. Out of scope: output (`commands/metrics.rs`).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,35 +21,35 @@ use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-/// The form of the text.
+/// The exposition format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum Format {
     /// Version 0.0.4.
     Text,
     OpenMetrics,
 }
 
-/// The powers of two of microseconds at which histograms have buckets: 128 us, 512 us, ... 33 s.
+/// Histogram bucket bounds as log2 of microseconds: 128 us, 512 us, ... 33 s.
 const BUCKETS: [u32; 10] = [7, 9, 11, 13, 15, 17, 19, 21, 23, 25];
 
 type Labels = Vec<(&'static str, Cow<'static, str>)>;
 
-/// Returns the figures of these nodes.
-pub fn text_of(nodes: Vec<NodeMetrics>, form: Form) -> Result<String, fmt::Error> {
+/// Formats the metrics for these nodes.
+pub fn text_of(nodes: Vec<NodeMetrics>, format: Format) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("aspen");
     registry.register_collector(Box::new(Nodes(nodes)));
     let mut text = String::new();
-    match form {
-        Form::Text => prometheus_text::encode(&mut text, &registry)?,
-        Form::OpenMetrics => text::encode(&mut text, &registry)?,
+    match format {
+        Format::Text => prometheus_text::encode(&mut text, &registry)?,
+        Format::OpenMetrics => text::encode(&mut text, &registry)?,
     }
     Ok(text)
 }
 
-/// Returns the figure of a followed backup that has every change up to `time`, in the text format 0.0.4.
+/// Returns the metric for a continuous backup that is complete up to `time`, in text format 0.0.4.
 pub fn text_of_backup(time: Timestamp) -> String {
     let name = "aspen_backup_saved_timestamp_seconds";
-    let help = "The latest moment that a followed backup can restore.";
+    let help = "The latest moment that a continuous backup can restore.";
     format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {}\n", time.get() / 1000)
 }
 
@@ -59,7 +60,7 @@ pub fn text_of_checks(checks: impl Iterator<Item = (&'static str, usize)>) -> St
     format!("# HELP {name} {help}\n# TYPE {name} gauge\n{}", lines.collect::<String>())
 }
 
-/// Replaces a file that the textfile collector reads, whole: the collector may look at any time.
+/// Atomically replaces a file, since the textfile collector may read it at any time.
 pub fn replace_file(path: &Path, text: &str) -> std::io::Result<()> {
     // The collector reads names that end in `.prom`.
     let new = path.with_extension("new");
@@ -139,7 +140,7 @@ fn histograms<'a>(
     Ok(())
 }
 
-/// The label that tells the node.
+/// Returns the label that identifies the node.
 fn of(node: &NodeMetrics) -> Labels {
     vec![("node", node.node.get().to_string().into())]
 }
@@ -173,7 +174,7 @@ impl Nodes {
 
     fn nodes(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let info = |node: &NodeMetrics| (with(of(node), "version", node.version.clone()), 1.0);
-        gauges(out, "build_info", "The version of a node's program.", self.0.iter().map(info))?;
+        gauges(out, "build_info", "The version of a node's binary.", self.0.iter().map(info))?;
         let up = self.each(|node| node.up_ms as f64 / 1e3);
         gauges(out, "uptime_seconds", "Time since the node started.", up)?;
         let help = "Time by which the machine's clock is ahead of most nodes; 0 up to a second.";
@@ -186,7 +187,8 @@ impl Nodes {
 
     fn activity(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let each = || self.0.iter().map(|node| (of(node), &node.activity));
-        let help = "Time of each flush of a state's memtables to its file, with the rests of a quiet node.";
+        let help = "Time of each flush of a state's memtables to its file, with the rests of a \
+            quiet node.";
         histograms(out, "flush_duration_seconds", help, each().map(|(of, it)| (of, &it.flushes)))?;
         let help = "Time of each copy of a state for a snapshot.";
         let snapshots = each().map(|(of, it)| (of, &it.snapshots));
@@ -273,7 +275,8 @@ impl Nodes {
             };
             node.requests.iter().flat_map(of_kind).collect::<Vec<_>>()
         };
-        let help = "Requests of clients by their end; failed: not done, for another node leads for instance.";
+        let help = "Requests of clients by their end; failed: not done, for another node leads for \
+            instance.";
         counters(out, "requests", help, self.0.iter().flat_map(ends))?;
         let times = self.0.iter().flat_map(|node| {
             node.requests.iter().map(|it| (with(of(node), "kind", it.kind.name()), &it.micros))
@@ -282,7 +285,7 @@ impl Nodes {
         histograms(out, "request_duration_seconds", help, times)
     }
 
-    /// Writes the figures of functions by the names that point to their components, or by a hash.
+    /// Writes function metrics, labeled by component alias or hash.
     fn functions(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let mut calls = vec![];
         let mut fuel: BTreeMap<Labels, u64> = BTreeMap::new();
@@ -298,7 +301,7 @@ impl Nodes {
                     ("error", function.aborted),
                     ("fault", faulted),
                 ];
-                // Two components may have had one name.
+                // Two components may have had the same alias.
                 for (end, count) in counts {
                     *ends.entry(with(labels.clone(), "end", end)).or_default() += count;
                 }

@@ -16,17 +16,17 @@ pub fn say(line: &str) -> Result<(), Failure> {
     print_bytes(format!("{line}\n").as_bytes())
 }
 
-/// Prints a result: the text for people, or the JSON for programs.
-pub fn tell(as_json: bool, text: &str, json: &Json) -> Result<(), Failure> {
+/// Prints a result as human-readable text or JSON.
+pub fn emit(as_json: bool, text: &str, json: &Json) -> Result<(), Failure> {
     if as_json { say(&json.to_string()) } else { say(text) }
 }
 
-/// Prints; a reader that closed its end (`| head`) is no failure.
+/// Prints bytes. A closed pipe (`| head`) is not an error.
 pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     print_on(bytes).map(|_| ())
 }
 
-/// Prints; returns false if the reader closed its end and wants no more.
+/// Prints bytes. Returns false if the reader has closed the pipe.
 pub fn print_on(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -36,7 +36,7 @@ pub fn print_on(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
-/// Prints the warnings about a component, on the error output.
+/// Prints a component's warnings to standard error.
 pub fn warn(component: &[u8], manifest: &Manifest) {
     for warning in aspen_functions::warnings(component, manifest) {
         eprintln!("aspen: warning: {warning}");
@@ -52,7 +52,8 @@ pub fn size(bytes: u64) -> String {
     }
 }
 
-/// Returns a time as date and time in UTC, RFC 3339; as milliseconds since 1970 if it is out of range.
+/// Returns a time as date and time in UTC, RFC 3339; as milliseconds since 1970 if it is out of
+/// range.
 pub fn time(time: Timestamp) -> String {
     let seconds = i64::try_from(time.get() / 1000).ok();
     let time_of =
@@ -60,7 +61,7 @@ pub fn time(time: Timestamp) -> String {
     seconds.and_then(time_of).unwrap_or_else(|| format!("{} ms", time.get()))
 }
 
-/// Returns a time as [`time()`] does, with its milliseconds: a command that takes a moment finds the same one.
+/// Like [`time()`], but with milliseconds, so the exact timestamp can be passed to a command.
 pub fn exact_time(at: Timestamp) -> String {
     let text = time(at);
     match text.strip_suffix('Z') {
@@ -77,7 +78,7 @@ pub fn vals(bytes: &Bytes) -> String {
     }
 }
 
-/// Returns text as JSON text, and bytes that are no text as `{"hex": "..."}`.
+/// Returns text as a JSON string and binary data as `{"hex": "..."}`.
 pub fn bytes_json(bytes: &[u8]) -> Json {
     match std::str::from_utf8(bytes) {
         Ok(text) => json!(text),

@@ -1,7 +1,8 @@
-//! `aspen new`: a function to start from, in Rust, TypeScript or Python.
+//! `aspen new`: creates a starter function in Rust, TypeScript or Python.
 //!
-//! Promises a folder that builds and passes its tests as it is. The SDK goes into the folder: a new function
-//! needs this binary and the tools of its language, and has the SDK of the program that will run it.
+//! Guarantees that the project builds and passes its tests unmodified. The SDK is copied into the
+//! project, so it needs only this binary and the language's tools, and its SDK matches the binary
+//! that will run it.
 
 use std::path::{Path, PathBuf};
 
@@ -16,14 +17,14 @@ mod rust;
 mod template;
 mod typescript;
 
-/// Makes the function `name` in a folder of that name.
+/// Creates the function `name` in a directory of the same name.
 pub fn create(name: &str, language: Language) -> Result<(), Failure> {
     let letters = name.bytes().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-');
     let words = name.split('-').all(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
     if !letters || !words || name.len() > aspen_core::limits::NAME_BYTES_MAX {
         let message = format!(
-            "{name:?} cannot be a function's name: words of a-z and 0-9, joined by '-', each starting \
-             with a letter"
+            "{name:?} cannot be a function's name: words of a-z and 0-9, joined by '-', each \
+             starting with a letter"
         );
         return Err(Failure::Usage { message });
     }
@@ -40,7 +41,7 @@ pub fn create(name: &str, language: Language) -> Result<(), Failure> {
         write(&root.join(path), &text.replace("NAME", name))?;
     }
     for (path, text) in template.sdk {
-        write(&root.join(template.sdk_folder).join(path), text)?;
+        write(&root.join(template.sdk_directory).join(path), text)?;
     }
     let Template { component, .. } = template;
     let upload = format!("aspen upload {name}/{component} --name {name}");
@@ -49,8 +50,8 @@ pub fn create(name: &str, language: Language) -> Result<(), Failure> {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    let folder = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    folder.and_then(|()| std::fs::write(path, text)).map_err(|error| Failure::Refused {
+    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    directory.and_then(|()| std::fs::write(path, text)).map_err(|error| Failure::Refused {
         message: format!("cannot write {}: {error}", path.display()),
     })
 }

@@ -1,8 +1,8 @@
-//! A node that serves on a socket: folder, iroh, storage, functions and node, joined.
+//! A networked node: combines the data directory, iroh, storage, functions and the node itself.
 //!
-//! Promises that a server that reports ready answers requests, that stopping a server leaves nothing
-//! running, and that an interrupted server can start again from its folder. Leaves out what a server does
-//! about its cluster while it runs (`member.rs`).
+//! Guarantees that a ready server responds to requests, that stopping it leaves nothing running,
+//! and that an interrupted server can restart from its directory. Out of scope: maintaining cluster
+//! membership at run time (`member.rs`).
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
@@ -17,42 +17,42 @@ use aspen_net::{
 };
 use aspen_node::{Clock, Timing, WasmFunctions};
 use aspen_node::{
-    Folder, FolderError, Identity, NodeConfig, NodeError, NodeHandler, ShardedRaftNode,
+    Directory, DirectoryError, Identity, NodeConfig, NodeError, NodeHandler, ShardedRaftNode,
 };
 use snafu::{ResultExt, Snafu};
 
-use crate::reach::{Reach, candidate_ports};
+use crate::listen_config::{ListenConfig, candidate_ports};
 
-/// Free ports that a new node tries before it leaves the choice, or the error, to the kernel.
+/// Number of free ports that a new node tries before it lets the kernel choose.
 const BIND_ATTEMPTS_MAX: usize = 8;
 
 /// The check that compiles uploads in another process, for all servers of this process.
 static COMPILE_CHECK: OnceLock<CompileCheck> = OnceLock::new();
 
-/// Lets servers that start from now on compile uploads in another process first. Only the program that
-/// understands the command calls this: tests, which run servers in their own process, compile there.
+/// Makes servers started after this call test-compile uploads in a child process. Only the binary
+/// that implements the command calls this; servers in tests compile in-process.
 pub fn compile_apart(check: CompileCheck) {
-    // A second call has the same check.
+    // A second call passes the same check.
     let _ = COMPILE_CHECK.set(check);
 }
 
-/// Why a server does not start.
+/// A server failed to start.
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum ServerError {
-    /// The folder cannot be used.
+    /// The directory cannot be used.
     #[snafu(display("{source}"), context(false))]
-    Folder { source: FolderError },
+    Directory { source: DirectoryError },
     /// The socket cannot be bound: the port of a node must be free at every start.
     #[snafu(display("{source}"), context(false))]
     Net { source: NetError },
-    /// The node does not start.
+    /// The node failed to start.
     #[snafu(display("{source}"), context(false))]
     Node {
         #[snafu(source(from(NodeError, Box::new)))]
         source: Box<NodeError>,
     },
-    /// The engine of functions does not start.
+    /// The function engine failed to start.
     #[snafu(display("the function engine does not start"))]
     Engine { source: aspen_functions::EngineError },
     /// The ticket cannot be used.
@@ -61,21 +61,21 @@ pub enum ServerError {
     /// The cluster to join cannot be reached.
     #[snafu(display("cannot join: {source}"), context(false))]
     Connect { source: aspen_client::ConnectError },
-    /// The cluster to join refused, once connected.
+    /// The cluster rejected the join request.
     #[snafu(display("cannot join: {source}"))]
     Join { source: aspen_client::RequestError },
-    /// The folder does not fit the options.
+    /// The directory does not match the options.
     #[snafu(display("{reason}"))]
     Mismatch { reason: String },
 }
 
-/// A server whose node is not started yet: its folder and its bound socket. The cluster agrees on the
-/// address of the socket before the node exists.
+/// A directory and a bound socket whose node has not started yet. The cluster must agree on the
+/// address before the node exists.
 pub struct BoundServer {
-    folder: Folder,
+    directory: Directory,
     transport: Arc<IrohTransport>,
     address: PeerAddr,
-    /// The address of the socket, if others reach the node at another one.
+    /// The listen address, if it differs from the advertised address.
     listen: Option<SocketAddr>,
     check: Option<CompileCheck>,
     is_restoring: bool,
@@ -83,42 +83,45 @@ pub struct BoundServer {
 
 /// A serving node.
 pub struct Server {
-    folder: Folder,
+    directory: Directory,
     transport: Arc<IrohTransport>,
     address: PeerAddr,
     node: Arc<ShardedRaftNode>,
-    /// Another address of this node at which no process answered.
+    /// Another address of this node at which no process responded.
     silent: Option<PeerAddr>,
 }
 
 impl BoundServer {
-    /// Opens the folder and binds its socket.
-    pub async fn open(dir: &Path, reach: Reach) -> Result<BoundServer, ServerError> {
-        Self::bind(Folder::open(dir)?, reach).await
+    /// Opens the directory and binds its socket.
+    pub async fn open(dir: &Path, listen_config: ListenConfig) -> Result<BoundServer, ServerError> {
+        Self::bind(Directory::open(dir)?, listen_config).await
     }
 
-    /// Binds the socket of a folder, where `reach` says or where the folder's node had it.
-    pub async fn bind(folder: Folder, reach: Reach) -> Result<BoundServer, ServerError> {
-        let known = if folder.is_occupied() { Some(folder.identity()?) } else { None };
-        let chosen = reach.choose(known.as_ref());
+    /// Binds the socket to the address in `listen_config`, or to the node's previous address.
+    pub async fn bind(
+        directory: Directory,
+        listen_config: ListenConfig,
+    ) -> Result<BoundServer, ServerError> {
+        let known = if directory.is_occupied() { Some(directory.identity()?) } else { None };
+        let chosen = listen_config.choose(known.as_ref());
         let chosen = chosen.or_else(|reason| MismatchSnafu { reason }.fail())?;
-        let secret = folder.secret()?;
+        let secret = directory.secret()?;
         let transport = bind_socket(secret, chosen.bind).await?;
         let PeerAddr { id, addr: bound } = transport.local();
         let address = PeerAddr { id, addr: chosen.address(bound) };
         let listen = bound.socket().filter(|_| chosen.advertise.is_some());
         let check = COMPILE_CHECK.get().cloned();
-        Ok(BoundServer { folder, transport, address, listen, check, is_restoring: false })
+        Ok(BoundServer { directory, transport, address, listen, check, is_restoring: false })
     }
 
-    /// Makes the identity of the node `node` at this server's address.
+    /// Creates the identity of `node` at this server's address.
     pub fn identity(&self, cluster: u128, node: NodeId, shards: u16) -> Identity {
         let identity = Identity::new(cluster, node, shards, self.address);
         Identity { listen: self.listen, is_restoring: self.is_restoring, ..identity }
     }
 
-    pub fn folder(&self) -> &Folder {
-        &self.folder
+    pub fn directory(&self) -> &Directory {
+        &self.directory
     }
 
     /// Returns the key and address that others use.
@@ -126,19 +129,19 @@ impl BoundServer {
         self.address
     }
 
-    /// Lets this node compile in a process of its own.
+    /// Makes this node compile in a separate process.
     pub fn compiling_in(self, check: CompileCheck) -> BoundServer {
         BoundServer { check: Some(check), ..self }
     }
 
-    /// Lets the node that is founded here start only once, until a backup is restored.
+    /// Allows the bootstrap node to start only once until a backup has been restored.
     pub fn to_be_restored(self) -> BoundServer {
         BoundServer { is_restoring: true, ..self }
     }
 
-    /// Starts the folder's node and serves it.
+    /// Starts the directory's node and serves it.
     pub fn serve(self, timing: Timing) -> BoxFuture<Result<Server, ServerError>> {
-        // Boxed, so that this crate alone compiles it, and not each program again.
+        // Boxed so that it is compiled once in this crate, not in every binary.
         Box::pin(async move {
             let server = self.start(timing).await?;
             server.serve();
@@ -146,8 +149,8 @@ impl BoundServer {
         })
     }
 
-    /// Starts the folder's node, which answers no request before [`Server::serve`]. A failure closes the
-    /// socket.
+    /// Starts the node, which handles no requests until [`Server::serve`]. Closes the socket on
+    /// failure.
     pub async fn start(self, timing: Timing) -> Result<Server, ServerError> {
         let transport = self.transport.clone();
         let started = self.start_node(timing).await;
@@ -158,13 +161,14 @@ impl BoundServer {
     }
 
     async fn start_node(self, timing: Timing) -> Result<Server, ServerError> {
-        let BoundServer { folder, transport, address, listen, check, is_restoring } = self;
-        let log = if is_restoring { folder.open_log_to_restore()? } else { folder.open_log()? };
-        let known = folder.identity()?;
+        let BoundServer { directory, transport, address, listen, check, is_restoring } = self;
+        let log =
+            if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
+        let known = directory.identity()?;
         let identity = Identity { address, listen, ..known.clone() };
-        // Once: from the next start on the key is a stranger's.
+        // The key is valid only for this run, not after a restart.
         let rescued = Identity { rescuer: None, ..identity.clone() };
-        let path = folder.path().to_path_buf();
+        let path = directory.path().to_path_buf();
         let cache = Some(path.join("modules"));
         let functions = aspen_functions::Options { cache, check, ..Default::default() };
         let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
@@ -176,12 +180,12 @@ impl BoundServer {
         let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };
         let checked = must_be_alone(&node, address, before, None).await;
         let checked = checked.and_then(|silent| {
-            // A refused start leaves the folder as it was.
-            let saved = if rescued != known { folder.save(&rescued) } else { Ok(()) };
+            // A failed start leaves the directory unchanged.
+            let saved = if rescued != known { directory.save(&rescued) } else { Ok(()) };
             saved.map(|()| silent).map_err(ServerError::from)
         });
         match checked {
-            Ok(silent) => Ok(Server { folder, transport, address, node, silent }),
+            Ok(silent) => Ok(Server { directory, transport, address, node, silent }),
             Err(error) => {
                 node.stop().await;
                 Err(error)
@@ -196,7 +200,7 @@ impl BoundServer {
 }
 
 impl Server {
-    /// Lets others in. Called once.
+    /// Starts accepting connections. Called once.
     pub fn serve(&self) {
         self.transport.serve(Arc::new(NodeHandler(self.node.clone())));
     }
@@ -205,16 +209,16 @@ impl Server {
         &self.node
     }
 
-    pub fn folder(&self) -> &Folder {
-        &self.folder
+    pub fn directory(&self) -> &Directory {
+        &self.directory
     }
 
-    /// Its key and the address at which others reach it.
+    /// Returns the node's key and advertised address.
     pub fn address(&self) -> PeerAddr {
         self.address
     }
 
-    /// Returns another address of this node at which no process answered when it started.
+    /// Returns another address of this node at which no process responded during startup.
     pub fn silent(&self) -> Option<PeerAddr> {
         self.silent
     }
@@ -246,10 +250,10 @@ async fn bind_socket(secret: Secret, bind: SocketAddr) -> Result<Arc<IrohTranspo
     IrohTransport::bind(IrohConfig { secret, bind }).await
 }
 
-/// Checks that no other process runs as the same node: two would break the promises of each. They cannot
-/// share an address. If the cluster knows the node at another address than this folder, no process may
-/// answer there; a node without a map yet asks where it was `before`. Returns that address; does not ask
-/// again at the one that was `silent`.
+/// Checks that no other process is running as the same node, which would be unsafe. Two processes
+/// cannot share an address, so if the cluster has a different address for the node than this
+/// directory does, nothing may respond there. A node without a placement map probes `before`
+/// instead. Returns the probed address; skips the probe if it equals `silent`.
 pub(crate) async fn must_be_alone(
     node: &ShardedRaftNode,
     own: PeerAddr,
@@ -267,11 +271,11 @@ pub(crate) async fn must_be_alone(
     }
     let secret = Secret::generate();
     let bind = SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, 0));
-    let stranger = IrohTransport::bind(IrohConfig { secret, bind }).await?;
-    let answers = aspen_node::is_running(&known, &*stranger).await;
-    stranger.close().await;
+    let outsider = IrohTransport::bind(IrohConfig { secret, bind }).await?;
+    let answers = aspen_node::is_running(&known, &*outsider).await;
+    outsider.close().await;
     let reason = format!(
-        "another process runs as node {id} at {}: this folder is a copy and must not be used; \
+        "another process runs as node {id} at {}: this directory is a copy and must not be used; \
          join with an empty one",
         known.addr
     );
@@ -279,7 +283,7 @@ pub(crate) async fn must_be_alone(
     Ok(Some(known))
 }
 
-/// Makes the first node of a new cluster in a bound folder; `client` is the key that tickets carry.
+/// Bootstraps the first node of a new cluster; `client` is the key that tickets carry.
 pub fn found(
     bound: &BoundServer,
     shards: u16,
@@ -293,7 +297,7 @@ pub fn found(
     identity.factor = factor;
     identity.peers.push(bound.address());
     identity.clients.push(client.public());
-    bound.folder.create(&identity)?;
+    bound.directory.create(&identity)?;
     Ok(identity)
 }
 
@@ -313,20 +317,20 @@ pub fn check_factor(factor: u8) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Checks that `wanted`, if given, is the number of shards that `dir` was `made` with: it never changes.
+/// Checks that `wanted`, if given, equals `made`, the fixed shard count of `dir`.
 pub fn same_shards(dir: &Path, made: u16, wanted: Option<u16>) -> Result<(), ServerError> {
     let Some(wanted) = wanted.filter(|wanted| *wanted != made) else { return Ok(()) };
     let reason = format!("{} was made with {made} shards, not {wanted}", dir.display());
     MismatchSnafu { reason }.fail()
 }
 
-/// Draws a new cluster's id, so that no two clusters have the same.
+/// Generates a random, unique cluster id.
 pub fn random_cluster() -> u128 {
     let bytes = Secret::generate().to_bytes();
     u128::from_be_bytes(bytes[..16].try_into().expect("a secret has 32 bytes"))
 }
 
-/// Writes a ticket to `path`, readable by its owner alone.
+/// Writes a ticket to `path`, readable only by its owner.
 pub fn write_ticket(path: &Path, ticket: &Ticket) -> Result<(), ServerError> {
     Ok(aspen_node::replace_file(path, ticket.to_string().as_bytes())?)
 }

@@ -209,7 +209,7 @@ impl<'a> RuleCheck<'a> {
         self.read.borrow_mut().insert(key.to_vec(), bytes).is_none()
     }
 
-    /// Returns the reason for which a cluster would refuse a cross-shard call with these reads.
+    /// Returns the reason why a cluster would reject a cross-shard call with these reads.
     fn limit_fault(&self, writes: usize) -> Option<String> {
         let (reads, bytes) = (self.reads.get(), self.read.borrow().values().sum::<usize>());
         let refusal = if reads + writes > TXN_OPS_MAX {
@@ -232,8 +232,8 @@ impl<'a> RuleCheck<'a> {
     fn tag_fault(&self) -> Option<String> {
         if let Some(range) = self.wide.get() {
             return Some(format!(
-                "the scan of {range:?} can reach another tag: start the range with a whole {{tag}}, \
-                 or make the call cross-shard (across)"
+                "the scan of {range:?} can reach another tag: start the range with a whole \
+                 {{tag}}, or make the call cross-shard (across)"
             ));
         }
         let [first, other] = &self.keys.borrow()[..] else { return None };

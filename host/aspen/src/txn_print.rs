@@ -1,6 +1,7 @@
 //! Transactions and their results as text: one line for each statement, result and conflict.
 //!
-//! Promises that `txn_text.rs` reads back the text of [`print()`]. Results repeat their operation. Leaves out JSON (`commands/txn.rs`).
+//! Guarantees that `txn_text.rs` can parse the output of [`print()`]. Each result echoes its
+//! operation. Out of scope: JSON (`commands/txn.rs`).
 
 use aspen_core::ids::LeaseId;
 use aspen_core::key::{Key, KeyRange};
@@ -59,7 +60,7 @@ fn print_range(range: &KeyRange) -> String {
     if KeyRange::prefix(range.start.clone()) == *range {
         return word(&range.start);
     }
-    // A point beside the two points in the middle would be read as one of them.
+    // A dot next to the `..` separator would be parsed as part of it.
     let side = |bytes: &[u8]| match bytes {
         [] => String::new(),
         [b'.', ..] | [.., b'.'] => quoted(bytes),
@@ -105,7 +106,7 @@ pub fn print_ms(ms: u64) -> String {
     format!("{}{unit}", ms / unit_ms)
 }
 
-/// Returns the outcome of a transaction, a line each: its results and the revision, or its conflicts.
+/// Formats a transaction's results and revision, or its conflicts, one per line.
 pub fn print_outcome(transact: &Transact, outcome: &Outcome) -> Vec<String> {
     match outcome {
         Outcome::Committed { revision, succeeded, results, .. } => {
@@ -121,7 +122,7 @@ pub fn print_outcome(transact: &Transact, outcome: &Outcome) -> Vec<String> {
     }
 }
 
-/// Returns the line that ends a commit.
+/// Returns the final line of output for a commit.
 pub fn print_committed(transact: &Transact, succeeded: bool, revision: u64) -> String {
     let branch = match (&transact.otherwise, succeeded) {
         (None, _) => "",
@@ -131,13 +132,13 @@ pub fn print_committed(transact: &Transact, succeeded: bool, revision: u64) -> S
     format!("{branch}committed at revision {revision}")
 }
 
-/// Returns the operations that were done.
+/// Returns the operations that were executed.
 pub fn operations_done(transact: &Transact, succeeded: bool) -> &[Operation] {
     let otherwise = transact.otherwise.as_deref().unwrap_or_default();
     if succeeded { &transact.then } else { otherwise }
 }
 
-/// Returns a line for each operation done.
+/// Returns a line for each executed operation.
 pub fn print_results<'a>(
     transact: &'a Transact,
     succeeded: bool,
@@ -196,7 +197,7 @@ pub fn print_record(key: &Key, record: &Record) -> String {
     )
 }
 
-/// Returns a read that failed, with the present value.
+/// Formats a conflicting read with the current value.
 pub fn print_conflict(conflict: &ConflictError) -> String {
     match &conflict.record {
         Some(record) => format!("{conflict}, value {}", quoted(record.value.as_bytes())),

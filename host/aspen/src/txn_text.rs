@@ -6,7 +6,7 @@
 //! unchanged FROM..TO since N                       (TO excluded; either may be left out)
 //! if KEY value|version|create|mod|lease =|!=|<|> X
 //! then                                             may be left out
-//! set KEY VALUE [ttl 30s | lease S:N | keep]       operations, in order; keep: the lease that it has
+//! set KEY VALUE [ttl 30s | lease S:N | keep]       operations, in order; keep: the current lease
 //! get KEY
 //! delete KEY
 //! expire KEY never | keep | ttl 30s | lease S:N
@@ -17,9 +17,9 @@
 //! ...                                              without it that is a conflict
 //! ```
 //!
-//! One statement a line; words as in `txn_words.rs`; times are 500ms, 30s, 5m, 2h, 1d. Promises that
-//! an error names its line and the word expected there. Leaves out the limits of a whole transaction:
-//! `aspen_core::transaction::Transact::check` checks them. Printing is in `txn_print.rs`.
+//! Each line holds one statement, tokenized by `txn_words.rs`. Durations look like 500ms, 30s, 5m,
+//! 2h or 1d. Guarantees that an error reports the line and the expected word. Out of scope:
+//! transaction limits (`aspen_core::transaction::Transact::check`) and printing (`txn_print.rs`).
 
 use std::vec::IntoIter;
 
@@ -36,17 +36,17 @@ const STATEMENT: &str =
     "read, unchanged, if, then, else, set, get, delete, expire, grant, keepalive or revoke";
 const EXPECTATIONS_FIRST: &str = "an operation, as expectations come before all of them";
 
-/// A line that is no statement.
+/// A line that is not a valid statement.
 #[derive(Clone, Debug, PartialEq, Eq, Snafu)]
 #[snafu(display("line {line}: {problem}"))]
 pub struct TextError {
-    /// Its number, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The problem of the line.
+    /// The syntax error.
     pub problem: Problem,
 }
 
-/// Reads a transaction whose conflicts bring the present values back.
+/// Parses a transaction that returns the current values on conflict.
 pub fn parse(text: &str) -> Result<Transact, TextError> {
     let mut transact = Transact { return_values: true, ..Transact::default() };
     let mut part = Part::Expectations;
@@ -57,7 +57,7 @@ pub fn parse(text: &str) -> Result<Transact, TextError> {
     Ok(transact)
 }
 
-/// The part of a transaction that a line stands in.
+/// The section of a transaction that a line belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Expectations,
@@ -93,7 +93,7 @@ fn read_line(line: &str, part: &mut Part, transact: &mut Transact) -> Result<(),
 }
 
 impl Word {
-    /// Returns the word if it can be a keyword, else an empty text.
+    /// Returns the word if it can be a keyword, otherwise an empty string.
     fn keyword(&self) -> &str {
         if self.is_quoted { "" } else { std::str::from_utf8(&self.bytes).unwrap_or_default() }
     }
@@ -248,7 +248,7 @@ fn range(word: Word) -> KeyRange {
     if end.is_empty() { range } else { KeyRange { end: Some(end.to_vec().into()), ..range } }
 }
 
-/// Reads milliseconds from a text such as `500ms`, `30s`, `5m`, `2h` or `1d`; a number alone is seconds.
+/// Parses `500ms`, `30s`, `5m`, `2h` or `1d` into milliseconds. A bare number means seconds.
 pub fn parse_ms(text: &str) -> Option<u64> {
     let unit = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(unit);
@@ -372,8 +372,8 @@ mod tests {
         check("else\nelse", "line 2: expected one `else`, found another");
         check("get \"a", &format!("line 1: expected a closing quote, found {end}"));
         let escapes = r#"those are \n \r \t \" \' \xNN \u{N}, and \\ for a backslash"#;
-        check(r#"get "\q""#, &format!(r"line 1: \q is no escape: {escapes}"));
-        check(r"get \xg0", &format!(r"line 1: \xg0 is no escape: {escapes}"));
+        check(r#"get "\q""#, &format!(r"line 1: \q is not an escape: {escapes}"));
+        check(r"get \xg0", &format!(r"line 1: \xg0 is not an escape: {escapes}"));
         check("get \"\"", "line 1: key is 0 bytes, allowed are 1 to 1024");
     }
 }

@@ -1,10 +1,9 @@
-//! Words of the text form of transactions: splitting a line, and writing a word back.
+//! Tokenizing and quoting for the transaction text format.
 //!
-//! Words are separated by blanks; `#` at the beginning of a word starts a comment. A backslash begins an
-//! escape, such as `\n` or `\x00`, in double quotes and outside, so that everything the other commands print
-//! can be pasted. All other text stands for itself. Quoted and bare parts without a blank between them are
-//! one word. Promises that [`split`] reads back the text of [`word`].
-//! Leaves out the meaning of words (`txn_text.rs`).
+//! Words are separated by whitespace; `#` at the start of a word begins a comment. Escapes such as
+//! `\n` or `\x00` work inside and outside double quotes, so the output of other commands can be
+//! pasted. All other text is literal. Adjacent quoted and bare parts form one word. Guarantees that
+//! [`split`] can parse the output of [`word`]. Out of scope: the grammar (`txn_text.rs`).
 
 use aspen_core::key::{EscapeError, escape, read_escape};
 use aspen_core::transaction::BuildError;
@@ -15,17 +14,17 @@ use snafu::Snafu;
 pub struct Word {
     /// Its bytes, without quotes and with escapes replaced.
     pub bytes: Vec<u8>,
-    /// True if a part was in quotes: then the word is no keyword.
+    /// True if any part was quoted, in which case the word is not a keyword.
     pub is_quoted: bool,
-    /// The place of the first `..` outside quotes, which makes the word a range.
+    /// The position of the first unquoted `..`, which makes the word a range.
     pub dots: Option<usize>,
 }
 
-/// The problem of a line.
+/// A syntax error in a line.
 #[derive(Clone, Debug, PartialEq, Eq, Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum Problem {
-    /// Another word is expected at this place.
+    /// A different word was expected here.
     #[snafu(display("expected {expected}, found {found}"))]
     Expected {
         /// The word or kind of word expected.
@@ -33,7 +32,7 @@ pub enum Problem {
         /// The word found.
         found: String,
     },
-    /// A backslash that begins no escape.
+    /// An invalid escape sequence.
     #[snafu(display("{source}"), context(false))]
     Escape { source: EscapeError },
     /// A key or a value outside its limits.
@@ -77,7 +76,7 @@ fn first_word(mut rest: &[u8]) -> Result<(Word, &[u8]), Problem> {
     }
 }
 
-/// Reads up to the closing quote, and returns the text behind it.
+/// Reads up to the closing quote and returns the remaining text.
 fn read_quoted<'a>(mut rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], Problem> {
     loop {
         rest = match rest {

@@ -1,7 +1,7 @@
-//! Uploads made to be hard to compile: refused, while the node that compiles them goes on serving.
+//! Compile bombs are rejected while the node continues to serve requests.
 //!
-//! A component beyond the limits of the upload check never reaches a compiler. The limits of the process
-//! that tries to compile stop a component that keeps to them and is still too hard.
+//! A component that exceeds the upload limits never reaches the compiler. One that passes but is
+//! still too expensive is stopped by the resource limits of the compiler process.
 
 #![allow(
     clippy::unwrap_used,
@@ -22,7 +22,7 @@ use aspen_functions::{COMPILE_MEMORY_MIB, CompileCheck, CompileError, Level, che
 
 const ASPEN: &str = env!("CARGO_BIN_EXE_aspen");
 
-/// Limits of tests, so that they are soon over.
+/// Low limits keep the tests short.
 const SECONDS: u64 = 2;
 
 fn component(functions: &str) -> Vec<u8> {
@@ -38,12 +38,12 @@ fn locals(count: usize) -> String {
     format!("(local {})", "i32 ".repeat(count))
 }
 
-/// Loops inside each other, and this in the innermost.
+/// Returns nested loops with `inside` as the innermost body.
 fn nested(depth: usize, inside: &str) -> String {
     format!("{}{inside}{}", "(loop ".repeat(depth), ")".repeat(depth))
 }
 
-/// Within all limits: functions of the largest body, with the most locals, full of nested loops.
+/// A component within all limits: maximum-size functions with maximum locals and nested loops.
 fn hard(functions: usize) -> Vec<u8> {
     let group = nested(240, "(local.set 1 (i32.add (local.get 2) (local.get 3)))");
     let body = format!("(func {} {})", locals(1000), group.repeat(84));
@@ -64,13 +64,13 @@ fn apart() -> CompileCheck {
     CompileCheck::new(ASPEN, "compile-check").with_limits(SECONDS, COMPILE_MEMORY_MIB)
 }
 
-/// Processes that this process, or the one with this id, started and that are not waited for.
+/// Returns the unreaped children of a process.
 fn children(of: u32) -> Vec<u32> {
     let ids = fs::read_dir("/proc")
         .unwrap()
         .filter_map(|entry| entry.unwrap().file_name().to_str()?.parse::<u32>().ok());
     let is_child = |id: &u32| {
-        // The fourth field is the parent; the second may hold blanks.
+        // The fourth field is the parent; the second may contain spaces.
         let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
         let parent =
             stat.rsplit_once(')').and_then(|(_, rest)| rest.split(' ').nth(2)?.parse().ok());
@@ -128,7 +128,7 @@ fn good_component_passes_and_a_bad_one_says_why() {
 
 #[test]
 fn upload_that_nobody_waits_for_leaves_no_process() {
-    // A limit that no other test has, to know its process by.
+    // A unique limit identifies this test's process.
     let apart = apart().with_limits(37, COMPILE_MEMORY_MIB);
     let ours = || {
         let all = children(std::process::id()).into_iter();
@@ -138,7 +138,7 @@ fn upload_that_nobody_waits_for_leaves_no_process() {
     let (start, most) = (Instant::now(), Cell::new(0));
     let is_given_up = || {
         most.set(most.get().max(ours()));
-        // Not before it exists.
+        // Wait until the process exists.
         most.get() > 0 && start.elapsed() > Duration::from_millis(300)
     };
     let error = run(apart, Level::None, &hard(24), &is_given_up).unwrap_err();
@@ -147,7 +147,7 @@ fn upload_that_nobody_waits_for_leaves_no_process() {
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }
 
-/// A node of its own, killed when it goes out of scope.
+/// A node process, killed on drop.
 struct Node(Child);
 
 impl Node {
@@ -161,8 +161,8 @@ impl Node {
         node
     }
 
-    /// The process that compiles for this node, once there is one: until its program runs it is a copy
-    /// of the node, files and all.
+    /// Waits for the node's compiler process. Until it execs, it is a copy of the node, including
+    /// open files.
     fn compiling(&self) -> u32 {
         let until = Instant::now() + Duration::from_secs(20);
         let words = |id: u32| fs::read_to_string(format!("/proc/{id}/cmdline")).unwrap_or_default();
@@ -179,7 +179,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Ended already, as a rule.
+        // It has usually exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -197,9 +197,9 @@ fn text(output: &Output) -> String {
 
 #[test]
 fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("cluster");
-    let file = folder.path().join("bomb.wasm");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("cluster");
+    let file = directory.path().join("bomb.wasm");
     fs::write(&file, hard(28)).unwrap();
     let node = Node::start(&dir);
     let upload = ["upload", file.to_str().unwrap(), "--name", "bomb"];
@@ -209,7 +209,7 @@ fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
     let files = fs::read_dir(format!("/proc/{compiling}/fd")).unwrap();
     let files = files.map(|file| fs::read_link(file.unwrap().path()).unwrap());
     let files: Vec<_> = files.map(|file| file.display().to_string()).collect();
-    // Pipes may be the test's own, which everything below it inherits.
+    // Pipes may be inherited from the test itself.
     let of_node =
         |file: &&String| file.starts_with("socket") || file.starts_with(dir.to_str().unwrap());
     assert_eq!(files.iter().find(of_node), None, "it has {files:?}");
@@ -237,12 +237,12 @@ fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
     uploading.wait().unwrap();
 }
 
-/// A node that has no time to do anything: its child notices.
+/// The node cannot clean up, so its child must detect the kill.
 #[test]
 fn process_ends_with_the_node_that_was_killed() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("cluster");
-    let file = folder.path().join("bomb.wasm");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("cluster");
+    let file = directory.path().join("bomb.wasm");
     fs::write(&file, hard(28)).unwrap();
     let node = Node::start(&dir);
     let upload = ["upload", file.to_str().unwrap(), "--name", "bomb"];

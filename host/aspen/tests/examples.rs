@@ -1,4 +1,4 @@
-//! The scripts of the examples, as a reader runs them: built, uploaded, called, compared.
+//! Runs the example scripts as a reader would: build, upload, call and compare.
 
 #![allow(
     clippy::unwrap_used,
@@ -31,7 +31,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Ended already, as a rule.
+        // It has usually exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -39,33 +39,33 @@ impl Drop for Cluster {
 
 #[test]
 fn process_scripts_of_the_examples_come_to_what_they_say() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("cluster");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("cluster");
     let _cluster = Cluster::start(&dir, "3", "8");
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
     let entries = std::fs::read_dir(&examples).unwrap().map(|entry| entry.unwrap().path());
-    // Others are in other languages: see below, and the packages of `process`.
+    // Examples in other languages are covered below and by the package tests in `process`.
     let is_rust = |path: &PathBuf| path.join("run.sh").exists() && path.join("Cargo.toml").exists();
-    let mut folders: Vec<_> = entries.filter(is_rust).collect();
-    folders.sort();
-    assert_eq!(folders.len(), 9);
-    folders.iter().for_each(|folder| run(folder, &dir));
+    let mut directories: Vec<_> = entries.filter(is_rust).collect();
+    directories.sort();
+    assert_eq!(directories.len(), 9);
+    directories.iter().for_each(|directory| run(directory, &dir));
 }
 
 /// Runs the script of an example against a cluster.
-fn run(folder: &Path, cluster: &Path) {
+fn run(directory: &Path, cluster: &Path) {
     let mut command = Command::new("sh");
-    command.arg(folder.join("run.sh")).env("ASPEN", ASPEN).env("ASPEN_CONNECT", cluster);
+    command.arg(directory.join("run.sh")).env("ASPEN", ASPEN).env("ASPEN_CONNECT", cluster);
     // Built with the tests of its package.
     command.env("OUTBOX_WORKER", Path::new(ASPEN).with_file_name("outbox-worker"));
     let output = command.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
     let printed = String::from_utf8_lossy(&printed);
-    assert!(output.status.success(), "{}: {printed}", folder.display());
+    assert!(output.status.success(), "{}: {printed}", directory.display());
 }
 
-/// Needs what `make language-toolchains` installs, which not every machine can reach: what is not there is
-/// left out, and this says so; where `CI` is set it fails. One after the other, because compiling them takes a while.
+/// Requires `make language-toolchains`. A missing toolchain is skipped with a message, or fails the
+/// test if `CI` is set. Languages run sequentially because compilation is slow.
 #[test]
 fn process_functions_in_other_languages_do_what_the_one_in_rust_does() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
@@ -78,13 +78,13 @@ fn process_functions_in_other_languages_do_what_the_one_in_rust_does() {
     let dir = temporary.path().join("cluster");
     let _cluster = Cluster::start(&dir, "1", "2");
     for (example, toolchain) in toolchains {
-        let folder = examples.join(example);
-        if folder.join(toolchain).exists() {
-            run(&folder, &dir);
+        let directory = examples.join(example);
+        if directory.join(toolchain).exists() {
+            run(&directory, &dir);
         } else {
-            let told = format!("{example} is left out, see `make language-toolchains`");
-            assert!(std::env::var_os("CI").is_none(), "{told}");
-            eprintln!("{told}");
+            let reported = format!("{example} is left out, see `make language-toolchains`");
+            assert!(std::env::var_os("CI").is_none(), "{reported}");
+            eprintln!("{reported}");
         }
     }
 }
@@ -92,9 +92,9 @@ fn process_functions_in_other_languages_do_what_the_one_in_rust_does() {
 /// The results of a tour of the SDK, the same in TypeScript and Python.
 const TOUR: &str = include_str!("languages/tour/tour.json");
 
-/// Runs a program: exit code, output, errors.
-fn run_in(folder: &Path, program: &str, args: &[&str]) -> (Option<i32>, String, String) {
-    let output = Command::new(program).args(args).current_dir(folder).output().unwrap();
+/// Runs a program and returns its exit code, stdout and stderr.
+fn run_in(directory: &Path, program: &str, args: &[&str]) -> (Option<i32>, String, String) {
+    let output = Command::new(program).args(args).current_dir(directory).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap().trim_end().to_string();
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
@@ -128,14 +128,14 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
         return;
     }
     let temporary = tempfile::tempdir().unwrap();
-    let (folder, dir) = (temporary.path(), temporary.path().join("cluster"));
+    let (directory, dir) = (temporary.path(), temporary.path().join("cluster"));
     let succeed = |args: &[&str]| {
-        let (code, output, errors) = run_in(folder, ASPEN, args);
+        let (code, output, errors) = run_in(directory, ASPEN, args);
         assert_eq!(code, Some(0), "{args:?}: {output}\n{errors}");
         errors
     };
     succeed(&["new", "typescript", "--lang", "typescript"]);
-    let project = folder.join("typescript");
+    let project = directory.join("typescript");
     std::os::unix::fs::symlink(tools.canonicalize().unwrap(), project.join("node_modules"))
         .unwrap();
     add_typescript_tests(&project);
@@ -145,7 +145,7 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
 
     let _cluster = Cluster::start(&dir, "1", "1");
     let aspen = |args: &[&str]| {
-        run_in(folder, ASPEN, &[&["--connect", dir.to_str().unwrap()], args].concat())
+        run_in(directory, ASPEN, &[&["--connect", dir.to_str().unwrap()], args].concat())
     };
     let (code, _, warnings) = aspen(&["upload", "typescript/typescript.wasm", "--name", "ts"]);
     assert_eq!(code, Some(0), "{warnings}");
@@ -175,7 +175,7 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
         ("['k'].forEach(async (key) => store.put(key, ''));", "no-misused-promises"),
     ] {
         std::fs::write(project.join("app.ts"), format!("{source}{mistake}\n")).unwrap();
-        let (code, _, errors) = run_in(folder, ASPEN, &["build", "typescript"]);
+        let (code, _, errors) = run_in(directory, ASPEN, &["build", "typescript"]);
         assert!(code != Some(0) && errors.contains(message), "{errors}");
     }
 }

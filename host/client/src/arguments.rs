@@ -1,4 +1,4 @@
-//! A caller's keys, values and names as types that hold their limits.
+//! Converts a caller's keys, values and names to types that enforce their limits.
 
 use aspen_core::ids::Name;
 use aspen_core::key::{Key, Value};

@@ -1,8 +1,8 @@
 //! The client: connecting to a cluster, and the parts that all its requests share.
 //!
-//! The methods of [`Client`] stand with their subjects: requests to a shard in `client/requests.rs`,
-//! all shards in `client/every_shard.rs`; writes, reads, scans, transactions, leases, functions and
-//! members in rooms of their own. Clones share one link and its sessions.
+//! [`Client`] methods are grouped by topic. Single-shard requests are in `client/requests.rs` and
+//! all-shard requests in `client/every_shard.rs`. Writes, reads, scans, transactions, leases,
+//! functions and membership have their own modules. Clones share one link and its sessions.
 
 mod every_shard;
 pub(crate) mod requests;
@@ -25,10 +25,10 @@ use crate::error::*;
 use crate::link::Link;
 use crate::session::Session;
 
-/// Time limits of a client.
+/// Client timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Limit of a whole operation with all its repeats: 30 s; longer for the end of a large upload.
+    /// Timeout for an operation, including retries: 30 s. Finishing a large upload may take longer.
     pub limit: Duration,
     /// Timeout of the first attempt at one node: 5 s. It doubles after each attempt that times out.
     /// An upload, which is compiled first, gets at least 45 s.
@@ -41,13 +41,13 @@ impl Default for Options {
     }
 }
 
-/// A longer limit is this one: the sum of a moment and a limit must be a moment.
+/// Longer timeouts are clamped to this, so that deadlines do not overflow.
 const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The time for which a client that does not connect waits for the end of its connections.
+/// How long a client that failed to connect waits for its connections to close.
 const LEAVE_WAIT: Duration = Duration::from_millis(100);
 
-/// Closes a socket, if need be in the background: a node that is silent would take a second.
+/// Closes a socket, in the background if necessary: an unresponsive node would cost a second.
 async fn leave(socket: Arc<IrohTransport>) {
     let closed = tokio::spawn(async move { socket.close().await });
     let _ = timeout(LEAVE_WAIT, closed).await;
@@ -63,20 +63,20 @@ struct Inner {
     link: Link,
     router: ShardRouter,
     cluster: u128,
-    /// A lock for each shard, so that no shard waits while the session of another one opens.
+    /// One lock per shard, so that opening a session does not block other shards.
     sessions: BTreeMap<ShardId, Mutex<Option<Arc<Session>>>>,
     /// The socket that this client owns, to be closed with it.
     socket: Option<Arc<IrohTransport>>,
 }
 
 impl Client {
-    /// Connects with a ticket's text, as `aspen dev` and `aspen node` write it.
+    /// Connects with a ticket string, as written by `aspen dev` and `aspen node`.
     pub async fn connect(ticket: &str) -> Result<Client, ConnectError> {
         let ticket: Ticket = ticket.trim().parse().context(BadTicketSnafu)?;
         Self::connect_with(&ticket, Options::default()).await
     }
 
-    /// Connects with a ticket and the caller's own time limits.
+    /// Connects with a ticket and custom timeouts.
     pub async fn connect_with(ticket: &Ticket, options: Options) -> Result<Client, ConnectError> {
         let secret = ticket.secret().context(NoSecretSnafu)?.clone();
         let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
@@ -98,8 +98,8 @@ impl Client {
         OtherClusterSnafu { expected: ticket.cluster(), found }.fail()
     }
 
-    /// Connects over the caller's transport: to an embedded node, or in a simulation. `nodes` has one
-    /// node at least.
+    /// Connects over a custom transport, for an embedded node or a simulation. `nodes` must not be
+    /// empty.
     pub async fn over(
         transport: Arc<dyn Transport>,
         nodes: Vec<PeerAddr>,
@@ -126,7 +126,7 @@ impl Client {
         })
     }
 
-    /// Ends the connection. Requests under way fail, and later ones with [`RequestError::Closed`].
+    /// Closes the connection. In-flight requests fail; later ones return [`RequestError::Closed`].
     pub async fn close(&self) {
         self.inner.link.close();
         if let Some(socket) = &self.inner.socket {
@@ -138,7 +138,7 @@ impl Client {
         self.inner.cluster
     }
 
-    /// Returns the rule by which keys are spread over the shards of this cluster.
+    /// Returns the router that maps keys to this cluster's shards.
     pub fn router(&self) -> &ShardRouter {
         &self.inner.router
     }

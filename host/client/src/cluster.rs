@@ -1,4 +1,4 @@
-//! The cluster itself: who may do what, its nodes, its placement map, the profiles of its functions, and its verification.
+//! Cluster administration: access control, nodes, placement, function profiles and verification.
 
 mod access;
 mod placement;
@@ -25,7 +25,7 @@ impl Client {
         self.link().cluster().await
     }
 
-    /// Returns the status of every node; `Err` for nodes that do not answer.
+    /// Returns each node's status, or `Err` if it does not respond.
     pub async fn status(&self) -> Vec<(PeerAddr, Result<NodeStatus, RequestError>)> {
         let status = |response| match response {
             Response::Status(status) => Some(status),
@@ -34,7 +34,7 @@ impl Client {
         self.ask_every_node(&Request::Status, status).await
     }
 
-    /// Returns the room that every node takes on its disk; `Err` for nodes that do not answer.
+    /// Returns each node's disk usage, or `Err` if it does not respond.
     pub async fn disk_use(&self) -> Vec<(PeerAddr, Result<DiskUse, RequestError>)> {
         let disk = |response| match response {
             Response::Disk(disk) => Some(disk),
@@ -43,7 +43,7 @@ impl Client {
         self.ask_every_node(&Request::Disk, disk).await
     }
 
-    /// Returns the figures of every node, for monitoring; `Err` for nodes that do not answer.
+    /// Returns each node's metrics, or `Err` if it does not respond.
     pub async fn metrics(&self) -> Vec<(PeerAddr, Result<NodeMetrics, RequestError>)> {
         let metrics = |response| match response {
             Response::Metrics(metrics) => Some(*metrics),

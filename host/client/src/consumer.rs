@@ -1,23 +1,27 @@
-//! Consumers: programs that act on every change once, however often they are killed.
+//! Consumers: change data capture with exactly-once processing, even across crashes.
 //!
 //! ```text
-//! {consumer/mailer}cursor   the place in the changes; a commit moves it together with the effects
-//! {consumer/mailer}owner    there while a worker has its turn, on a lease
+//! {consumer/mailer}cursor   position in the change log; advances atomically with the effects
+//! {consumer/mailer}owner    exists while a worker is active; attached to a lease
 //! ```
 //!
-//! Promises that the effects which workers commit follow the changes, each once: every commit expects the cursor as
-//! the worker left it, so of two workers one meets a conflict, whatever their clocks say. The lease only saves the
-//! others the work. Leaves out effects outside of the store: a worker that is killed between such an effect and the
-//! commit has the change told again. The shard and the revision of a change set name it, for a receiver that remembers.
+//! Guarantees that the effects of each change are committed in order and exactly once. Every commit
+//! checks that the cursor is unchanged, so one of two competing workers conflicts, regardless of
+//! clocks. The lease only avoids wasted work. Out of scope: external side effects. If a worker
+//! crashes between such an effect and its commit, the change is redelivered. Receivers can
+//! deduplicate by shard and revision.
 //!
 //! ```no_run
 //! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::ConsumerError> {
 //! use aspen_client::{ConsumerOptions, KeyRange, TransactionOutcome};
-//! let mut totals = client.consumer("totals", KeyRange::prefix("order/"), ConsumerOptions::default())?;
+//! let orders = KeyRange::prefix("order/");
+//! let mut totals = client.consumer("totals", orders, ConsumerOptions::default())?;
 //! loop {
 //!     let set = totals.next().await?;
 //!     let seen = client.get("orders").await?;
-//!     let count = seen.as_ref().map_or(0, |_| 1) + set.changes.len();
+//!     let stored = seen.as_ref().map(|it| String::from_utf8_lossy(it.value.as_bytes()));
+//!     let before: usize = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
+//!     let count = before + set.changes.len();
 //!     let effects = client.transaction().read("orders", &seen).write("orders", count.to_string());
 //!     let TransactionOutcome::Committed(_) = totals.commit(effects).await? else { continue };
 //! }
@@ -29,8 +33,8 @@ mod progress;
 
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::Version;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::protocol::{TokenError, WatchToken};
@@ -50,65 +54,66 @@ use crate::writes::Commit;
 pub use paused::PausedConsumer;
 pub use progress::ConsumerProgress;
 
-/// The beginning of the keys of all consumers.
+/// The key prefix of all consumers.
 const TAG: &str = "{consumer/";
 
 /// An idle cursor moves after this many takeover times, before the change log drops its position.
 const QUIET_TAKEOVERS: u32 = 6;
 
-/// The longest time for which an idle cursor stays.
+/// The maximum time before an idle cursor is advanced.
 const QUIET_MAX: Duration = Duration::from_secs(60);
 
 /// The options of a consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// The place at which a new consumer begins. One that has a cursor goes on there.
+    /// The start position of a new consumer. An existing consumer resumes from its cursor.
     pub from: WatchFrom,
-    /// Tell the records before the changes too.
+    /// Include the previous record with each change.
     pub before: bool,
-    /// The time after which another worker takes over from one that stopped without [`Consumer::close`].
+    /// The takeover delay after a worker stops without calling [`Consumer::close`].
     pub takeover: Duration,
 }
 
 impl Default for ConsumerOptions {
-    /// From now on, without records before; takes over after 10 s.
+    /// Starts now, omits previous records, and takes over after 10 s.
     fn default() -> Self {
         Self { from: WatchFrom::Now, before: false, takeover: Duration::from_secs(10) }
     }
 }
 
-/// One worker of a consumer. Workers with the same name take turns: one of them is told changes, the others wait.
+/// One worker of a consumer. Among workers with the same name, one receives changes while the
+/// others stand by.
 pub struct Consumer {
     client: Client,
     range: KeyRange,
     options: ConsumerOptions,
     cursor: Key,
     owner: Key,
-    /// The lease of the last turn: it may go on after the turn.
+    /// The lease of the last turn, which may outlive it.
     lease: Option<Lease>,
     turn: Option<Turn>,
 }
 
-/// The turn of a worker.
+/// A worker's period of ownership.
 struct Turn {
     watch: Watch,
-    /// The version of the cursor. Another worker's turn begins with a new one.
+    /// The cursor's version, which changes when another worker takes over.
     version: Version,
-    /// The place that the cursor has.
+    /// The cursor's position.
     place: WatchToken,
     /// When the cursor last moved.
     moved: Instant,
-    told: PendingChanges,
+    reported: PendingChanges,
     kept_alive: JoinHandle<()>,
 }
 
-/// The state of the change sets that were told since the cursor moved.
+/// The state of the change sets delivered since the cursor last moved.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PendingChanges {
     /// There are none.
     Done,
     Open,
-    /// Their effects met a conflict.
+    /// Their effects conflicted.
     Refused,
 }
 
@@ -119,7 +124,8 @@ impl Drop for Turn {
 }
 
 impl Client {
-    /// Returns a worker of the consumer `name`, for the changes of `range`. The names are those of functions.
+    /// Returns a worker for the consumer `name` on `range`. Naming rules are the same as for
+    /// functions.
     pub fn consumer(
         &self,
         name: &str,
@@ -135,10 +141,10 @@ impl Client {
 }
 
 impl Consumer {
-    /// Returns the next change set. Waits until it is this worker's turn, and for as long as nothing changes.
+    /// Returns the next change set, waiting until this worker is active and a change is available.
     ///
-    /// After an error it can be called again. If the last one was not committed and the turn has ended meanwhile, the
-    /// worker whose turn it is has it told again.
+    /// Can be retried after an error. If this worker loses ownership before committing, the change
+    /// set is redelivered to the new owner.
     pub async fn next(&mut self) -> Result<ChangeSet, ConsumerError> {
         loop {
             let turn = match &mut self.turn {
@@ -148,20 +154,20 @@ impl Consumer {
                     self.turn.insert(turn)
                 }
             };
-            if turn.told == PendingChanges::Refused {
+            if turn.reported == PendingChanges::Refused {
                 let from = WatchFrom::Token(turn.place.clone());
                 turn.watch = watch(&self.client, &self.range, &self.options, from).await?;
-                turn.told = PendingChanges::Done;
+                turn.reported = PendingChanges::Done;
             }
             // Counted from the last move, so that neither a cancelled call nor the commits of other
             // consumers restart the wait.
-            let is_idle = turn.told == PendingChanges::Done;
+            let is_idle = turn.reported == PendingChanges::Done;
             let quiet = self.options.takeover.saturating_mul(QUIET_TAKEOVERS).min(QUIET_MAX);
             let quiet = if is_idle { quiet.saturating_sub(turn.moved.elapsed()) } else { quiet };
             match timeout(quiet, turn.watch.next()).await {
                 Ok(Ok(set)) => {
                     if let Some(set) = without_consumers(set) {
-                        turn.told = PendingChanges::Open;
+                        turn.reported = PendingChanges::Open;
                         return Ok(set);
                     }
                 }
@@ -178,20 +184,20 @@ impl Consumer {
         }
     }
 
-    /// Commits `effects`, and with them that every change set told so far is done. Several may be done at once.
+    /// Atomically commits `effects` and acknowledges all change sets delivered so far.
     ///
-    /// After a conflict of the effects nothing is done: commit others for the same change sets, or have them told again
-    /// by [`Self::next`].
+    /// If the effects conflict, nothing is committed. Either commit different effects, or call
+    /// [`Self::next`] to have the change sets redelivered.
     pub async fn commit(
         &mut self,
         effects: ClientTransaction,
     ) -> Result<TransactionOutcome, ConsumerError> {
-        // Taken, for after an error nobody knows what the cursor is.
+        // Take the turn out, because the cursor's state is unknown after an error.
         let mut turn = self.turn.take().context(TakenOverSnafu)?;
         let place = turn.watch.token();
-        let is_checked = !is_planted(Defect::UncheckedCursor);
+        let is_checked = !is_injected(Bug::UncheckedCursor);
         let effects = if is_checked { effects.read(&self.cursor, turn.version) } else { effects };
-        let effects = match is_planted(Defect::CursorApart) {
+        let effects = match is_injected(Bug::CursorApart) {
             true => match effects.commit().await? {
                 TransactionOutcome::Committed(_) => {
                     self.client.transaction().read(&self.cursor, turn.version)
@@ -205,19 +211,19 @@ impl Consumer {
         match &outcome {
             TransactionOutcome::Committed(commit) => {
                 (turn.version, turn.place) = (last_version(commit)?, place);
-                (turn.moved, turn.told) = (Instant::now(), PendingChanges::Done);
+                (turn.moved, turn.reported) = (Instant::now(), PendingChanges::Done);
             }
             TransactionOutcome::Conflict { keys, .. } => {
                 let is_taken = keys.iter().any(|conflict| conflict.key == self.cursor);
                 ensure!(!is_taken, TakenOverSnafu);
-                turn.told = PendingChanges::Refused;
+                turn.reported = PendingChanges::Refused;
             }
         }
         self.turn = Some(turn);
         Ok(outcome)
     }
 
-    /// Ends this worker's turn, so that another worker goes on at once.
+    /// Releases ownership so that another worker can take over immediately.
     pub async fn close(mut self) {
         self.end_turn().await;
     }
@@ -225,17 +231,17 @@ impl Consumer {
     async fn end_turn(&mut self) {
         self.turn = None;
         if let Some(lease) = self.lease.take() {
-            // Without an answer it ends by itself.
+            // If this fails, the lease expires anyway.
             let _ = self.client.revoke_lease(lease).await;
         }
     }
 
-    /// Waits until no other worker has its turn.
+    /// Waits until no other worker is active.
     async fn take_turn(&mut self) -> Result<Turn, ConsumerError> {
         self.end_turn().await;
         let owner = KeyRange::from(self.owner.as_bytes()..).up_to(&self.owner, false);
         loop {
-            // Begins before the owner is looked up, so the end of its turn is not missed.
+            // Start watching before reading the owner, so that its release is not missed.
             let mut ends = self.client.watch(owner.clone(), WatchOptions::default()).await?;
             if let Some(turn) = self.try_turn().await? {
                 return Ok(turn);
@@ -244,7 +250,7 @@ impl Consumer {
         }
     }
 
-    /// Takes the turn, unless another worker has it.
+    /// Acquires ownership unless another worker holds it.
     async fn try_turn(&mut self) -> Result<Option<Turn>, ConsumerError> {
         while self.client.get(&self.owner).await?.is_none() {
             let seen = self.client.get(&self.cursor).await?;
@@ -273,7 +279,7 @@ impl Consumer {
                     version,
                     place,
                     moved: Instant::now(),
-                    told: PendingChanges::Done,
+                    reported: PendingChanges::Done,
                     kept_alive,
                 }));
             }
@@ -296,17 +302,17 @@ async fn watch(
 async fn keep_alive(client: Client, lease: Lease, every: Duration) {
     loop {
         sleep(every).await;
-        // If the lease has ended, a commit tells whether another worker took over.
+        // If the lease has expired, the next commit detects any takeover.
         let _ = client.keep_alive(lease).await;
     }
 }
 
 fn place_of(cursor: &[u8]) -> Result<WatchToken, Invalid> {
-    let text = std::str::from_utf8(cursor).map_err(|_| TokenError::Damaged)?;
+    let text = std::str::from_utf8(cursor).map_err(|_| TokenError::Corrupt)?;
     Ok(text.parse()?)
 }
 
-/// Returns the version that the last write of a transaction made.
+/// Returns the version created by a transaction's last write.
 fn last_version(commit: &Commit) -> Result<Version, RequestError> {
     match commit.results.last() {
         Some(OperationResult::Written { version }) => Ok(*version),
@@ -314,7 +320,7 @@ fn last_version(commit: &Commit) -> Result<Version, RequestError> {
     }
 }
 
-/// Leaves out the keys of consumers: two that were told each other's cursors would never rest.
+/// Filters out consumer keys. Otherwise two consumers would react to each other's cursors forever.
 fn without_consumers(mut set: ChangeSet) -> Option<ChangeSet> {
     set.changes.retain(|change| !is_of_consumer(change.key.as_bytes()));
     (!set.changes.is_empty()).then_some(set)

@@ -1,8 +1,8 @@
 //! The errors of a [`crate::Client`].
 //!
-//! Promises one narrow enum for each kind of operation, made from [`RequestError`] where the cause is the
-//! same for all kinds, and that the `Debug` of each prints its text (`core/error_text`). Leaves out the errors
-//! of typed calls (`typed/error.rs`).
+//! Each kind of operation has its own enum, which wraps [`RequestError`] for common causes.
+//! Guarantees that `Debug` prints the error message (`core/error_text`). Out of scope: errors from
+//! typed calls (`typed/error.rs`).
 
 use std::time::Duration;
 
@@ -29,37 +29,38 @@ debug_is_text!(
     ConsumerError
 );
 
-/// A client could not be made.
+/// The client could not connect.
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum ConnectError {
-    /// The text is no ticket.
+    /// The string is not a valid ticket.
     #[snafu(display("the ticket cannot be used"))]
     BadTicket { source: TicketError },
-    /// The ticket has no secret: nodes would not know this client.
+    /// The ticket has no secret, so the client cannot authenticate.
     #[snafu(display("the ticket carries no secret key, so no node would let this client in"))]
     NoSecret,
     /// The socket could not be opened.
     #[snafu(display("cannot open a socket"))]
     Bind { source: NetError },
-    /// No node gave a good answer.
+    /// No node responded successfully.
     #[snafu(display("cannot reach the cluster"))]
     Request { source: RequestError },
-    /// The nodes belong to another cluster than the ticket.
+    /// The ticket is for a different cluster.
     #[snafu(display("the nodes belong to cluster {found:032x}, the ticket to {expected:032x}"))]
     OtherCluster {
-        /// The ticket's.
+        /// The cluster id in the ticket.
         expected: u128,
-        /// The nodes'.
+        /// The cluster id reported by the nodes.
         found: u128,
     },
 }
 
-/// A request got no good answer.
+/// A request did not receive a successful response.
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum RequestError {
-    /// No node answered within the time limit. A write may still be applied, once.
+    /// No node responded before the timeout. A write may have been applied, or may still be
+    /// applied, at most once.
     #[snafu(display("no answer from the cluster within {waited:?}: {last}"))]
     Unreachable {
         /// The time limit.
@@ -70,42 +71,43 @@ pub enum RequestError {
     /// The nodes do not know this client's key.
     #[snafu(display("access denied: {reason}"))]
     Denied {
-        /// The node's own words.
+        /// The node's error message.
         reason: String,
     },
     /// A node refused the request.
     #[snafu(display("{refused}"))]
     Refused { refused: ErrorReply },
-    /// The session ended while a request was under way. The request may have been applied.
+    /// The session expired while a request was in flight. The request may have been applied.
     #[snafu(display("the session expired during the request; its outcome is lost"))]
     OutcomeLost,
-    /// The request does not fit its limits, and was not sent.
+    /// The request exceeds a limit and was not sent.
     #[snafu(display("{source}"), context(false))]
     Invalid { source: Invalid },
-    /// A consistent scan cannot go on: the node that held its view has stopped, or the program did not
-    /// read for a minute. Start the scan again; a token of it continues, at another moment.
+    /// A snapshot scan's read view expired because its node stopped or it was idle for a minute.
+    /// Restart the scan, or resume from its token at a new snapshot.
     #[snafu(display(
-        "the view of {shard} is lost, for its node stopped or it was not read for long: start the scan again"
+        "the view of {shard} is lost, for its node stopped or it was not read for long: start the \
+         scan again"
     ))]
     ViewLost { shard: ShardId },
-    /// Changes that were asked for are not kept any more, or the change log is off (`None`). A watch begins anew with
-    /// the keys: [`crate::Scan::watch_token`].
+    /// The requested changes are no longer retained, or the change log is disabled (`None`).
+    /// Restart a watch from a fresh scan; see [`crate::Scan::watch_token`].
     #[snafu(display("{}", ErrorReply::Compacted { horizon: *horizon }))]
     Compacted {
         shard: ShardId,
         /// The changes of later revisions are kept.
         horizon: Option<Revision>,
     },
-    /// The program has closed the client. A write that was under way may have been applied.
+    /// The application closed the client. An in-flight write may have been applied.
     #[snafu(display("the client is closed"))]
     Closed,
-    /// The answer makes no sense: a bug, or a node of another version.
+    /// The response is invalid, which indicates a bug or a version mismatch.
     #[snafu(display("the node's answer was not understood"))]
     Protocol,
 }
 
 impl RequestError {
-    /// Returns true if the client lacks a permission, or has none at all.
+    /// Returns true if the client is missing a permission or has no access at all.
     pub fn is_denied(&self) -> bool {
         use ErrorReply::{Denied, NoPermission};
         match self {
@@ -115,7 +117,7 @@ impl RequestError {
         }
     }
 
-    /// Tells the shard that was asked, if its changes are not kept any more.
+    /// Adds the shard id to an error about compacted changes.
     pub(crate) fn about(self, shard: ShardId) -> RequestError {
         match self {
             Self::Refused { refused: ErrorReply::Compacted { horizon } } => {
@@ -126,14 +128,14 @@ impl RequestError {
     }
 }
 
-/// An argument that breaks a limit.
+/// An invalid argument.
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum Invalid {
     /// A key, a value or a transaction outside its limits.
     #[snafu(display("{source}"), context(false))]
     Limit { source: BuildError },
-    /// A text that is no name.
+    /// A string that is not a valid name.
     #[snafu(display("{source}"), context(false))]
     Name { source: NameError },
     /// Arguments outside their limits.
@@ -149,20 +151,21 @@ pub enum Invalid {
     /// Keys of one transaction that live on different shards.
     #[snafu(display("the keys live on different shards; give them one {{tag}}"))]
     ManyShards,
-    /// A token of another cluster, or a damaged one.
+    /// A token that is corrupt or belongs to another cluster.
     #[snafu(display("{source}"), context(false))]
     Token { source: TokenError },
-    /// A scan that asks to be both consistent and stale.
-    #[snafu(display("a scan of one moment cannot be stale"))]
+    /// A scan that requests both a snapshot and stale reads.
+    #[snafu(display("a snapshot scan cannot be stale"))]
     StaleView,
-    /// A revision as the moment of a range on several shards, each of which has revisions of its own.
+    /// A revision given for a range that spans shards. Revisions are per shard.
     #[snafu(display(
         "the range lies on several shards, each with revisions of its own: give a time"
     ))]
     RevisionOfMany,
-    /// A stale read of keys on different shards, which are not of one age.
+    /// A stale read of keys on different shards, whose staleness may differ.
     #[snafu(display(
-        "the keys live on different shards: read them without a bound on their age, or one shard at a time"
+        "the keys live on different shards: read them without a bound on their age, or one shard \
+         at a time"
     ))]
     StaleShards,
     /// Nothing to do: no keys to read, or a transaction without reads and operations.
@@ -170,27 +173,31 @@ pub enum Invalid {
     Empty,
 }
 
-/// A write did not happen.
+/// A write failed, or its outcome is unknown. After a conflict or a refusal, nothing was written.
+/// After a request error such as `Unreachable`, the write may still have been applied, so retrying
+/// it may apply it twice.
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum WriteError {
     /// A read of the transaction no longer holds.
     #[snafu(display("conflict on {} keys, the first: {}", conflicts.len(), conflicts[0]))]
     Conflict {
-        /// The shard's revision, at which the conflicts are true.
+        /// The shard revision at which the conflicts were detected.
         revision: Revision,
         /// Every read that failed.
         conflicts: Vec<ConflictError>,
     },
-    /// The shard refused.
+    /// The shard rejected the transaction.
     #[snafu(display("{refusal}"))]
     Refusal { refusal: Refusal },
-    /// The cluster gave no good answer.
+    /// The request failed. The transaction may still have committed.
     #[snafu(display("{source}"), context(false))]
     Request { source: RequestError },
 }
 
-/// A call did not return.
+/// A call failed, or its outcome is unknown. After a request error such as `Unreachable`, its
+/// writes may still have been applied, so retrying may run it twice. After any other error, nothing
+/// was written.
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum CallError {
@@ -209,8 +216,8 @@ pub enum CallError {
         fault: GuestFault,
         /// Fuel charged.
         fuel: Fuel,
-        /// The log lines of the call, if a node still has them. The last one tells the cause of the failure,
-        /// such as the text and the place of a panic.
+        /// The call's log lines, if a node still has them. The last line gives the cause, such as a
+        /// panic message and location.
         log: Vec<String>,
     },
     /// A read that the call depends on no longer holds.
@@ -222,17 +229,19 @@ pub enum CallError {
     /// The call was not started.
     #[snafu(display("{refusal}"))]
     CallRefusal { refusal: Refusal },
-    /// The cluster gave no good answer.
+    /// The request failed. The transaction may still have committed.
     #[snafu(display("{source}"), context(false))]
     CallRequest { source: RequestError },
 }
 
-/// A transaction in closure form did not commit. Nothing was written, unless the variant says otherwise.
+/// A transaction closure failed, or its outcome is unknown. After a request error such as
+/// `Unreachable`, its writes may still have been applied, so retrying may apply them twice. After
+/// any other error, nothing was written.
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum TransactionError {
-    /// A record that was read has changed. Inside the closure: pass this error on, and the closure runs
-    /// again.
+    /// A record that was read has changed. Propagate this error from the closure to trigger a
+    /// retry.
     #[snafu(display("what the transaction read has changed"))]
     Changed,
     /// Every attempt conflicted with other transactions.
@@ -244,16 +253,16 @@ pub enum TransactionError {
     /// The closure gave up.
     #[snafu(display("{reason}"))]
     GaveUp {
-        /// The closure's own words.
+        /// The reason given by the closure.
         reason: String,
     },
-    /// A key, value or the whole is outside its limits.
+    /// A key, a value or the transaction exceeds its limits.
     #[snafu(display("{source}"), context(false))]
     BadTransaction { source: BuildError },
-    /// The shard refused.
+    /// The shard rejected the transaction.
     #[snafu(display("{refusal}"))]
     TransactionRefusal { refusal: Refusal },
-    /// The cluster gave no good answer.
+    /// The request failed. The transaction may still have committed.
     #[snafu(display("{source}"), context(false))]
     TransactionRequest { source: RequestError },
 }
@@ -309,7 +318,7 @@ mod tests {
         let boxed: Box<dyn std::error::Error> = Invalid::Empty.into();
         check(&boxed, "the request is empty");
 
-        // The errors of the types that this crate exports with its own.
+        // Error types that this crate re-exports.
         let same = |error: &dyn std::error::Error| check(&error, &error.to_string());
         same(&Key::new("").unwrap_err());
         same(&crate::Value::new(vec![0; aspen_core::limits::VALUE_BYTES_MAX + 1]).unwrap_err());
@@ -319,7 +328,7 @@ mod tests {
         same(&"x".parse::<crate::ComponentHash>().unwrap_err());
         same(&"x".parse::<crate::Permission>().unwrap_err());
         same(&"x".parse::<crate::PeerId>().unwrap_err());
-        same(&TokenError::Damaged);
+        same(&TokenError::Corrupt);
         same(&TicketError::Prefix);
         same(&ValError::Short);
         same(&crate::VerificationError::Gone);
@@ -331,31 +340,31 @@ mod tests {
     }
 }
 
-/// A worker of a consumer cannot go on.
+/// A consumer worker cannot continue.
 #[derive(Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum ConsumerError {
-    /// The worker stood still, or was cut off, and another one took over. Nothing was written. The change sets that
-    /// were not committed are told again, to the worker whose turn it is.
-    #[snafu(display("another worker has taken over: what was not committed is told again"))]
+    /// The worker stalled or was partitioned, and another took over. Nothing was written.
+    /// Uncommitted change sets are redelivered to the active worker.
+    #[snafu(display("another worker has taken over: what was not committed is delivered again"))]
     TakenOver,
-    /// The cluster was restored, and the cursor is a place in the changes of the old cluster.
+    /// The cluster was restored, and the cursor points into the old cluster's change log.
     #[snafu(display(
-        "the consumer is paused since the cluster was restored: `aspen unpause` lets it go on"
+        "the consumer is paused since the cluster was restored: `aspen unpause` resumes it"
     ))]
     Paused,
     /// The consumer has been used with another range.
     #[snafu(display(
-        "the cursor {cursor} is of another range: use another name, or delete it to begin anew"
+        "the cursor {cursor} is of another range: use another name, or delete it to start again"
     ))]
     OtherRange { cursor: Key },
-    /// The name is no name, or the cursor is not the text of a token.
+    /// The name is invalid, or the cursor does not hold a valid token.
     #[snafu(display("{source}"), context(false))]
     BadConsumer { source: Invalid },
     /// The changes could not be read.
     #[snafu(display("{source}"), context(false))]
     ConsumerRequest { source: RequestError },
-    /// The effects could not be committed, or nobody knows whether they were. The worker whose turn it is finds out.
+    /// The commit failed or its outcome is unknown. The next active worker determines which.
     #[snafu(display("{source}"), context(false))]
     ConsumerWrite { source: WriteError },
 }

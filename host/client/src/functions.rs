@@ -1,4 +1,4 @@
-//! Functions: components and their names, calls, schedules, and notes of what calls did.
+//! Functions: components, aliases, calls, schedules and call logs.
 
 pub(crate) mod calls;
 

@@ -22,11 +22,11 @@ use crate::arguments::to_key;
 use crate::client::Client;
 use crate::error::*;
 
-/// A lease on one shard. Only keys that live there can be attached to it: a key of another shard is refused.
+/// A lease on one shard. Only keys on that shard can be attached to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     pub shard: ShardId,
-    /// Its id, which tells the shard too: `7:2`.
+    /// The lease id, which includes the shard: `7:2`.
     pub id: LeaseId,
 }
 
@@ -37,7 +37,7 @@ impl From<Lease> for Expiry {
     }
 }
 
-/// Removes a key after this time, in milliseconds.
+/// Returns an expiry with this TTL, at millisecond resolution.
 pub fn after(ttl: Duration) -> Expiry {
     Expiry::After(millis(ttl))
 }
@@ -47,8 +47,8 @@ fn millis(ttl: Duration) -> u64 {
 }
 
 impl Client {
-    /// Grants a lease on the shard of the key `near`, which need not exist. The lease ends `ttl` after
-    /// it was granted or last kept alive, 1 ms to ten years, and its keys are removed with it.
+    /// Grants a lease on the shard that owns `near`, which need not exist. The lease expires `ttl`
+    /// (1 ms to ten years) after it was granted or last renewed, and its keys are then deleted.
     pub async fn grant_lease(
         &self,
         near: impl AsRef<[u8]>,
@@ -62,7 +62,7 @@ impl Client {
         }
     }
 
-    /// Lets a lease run its whole time again. Returns the entry time at which it will end.
+    /// Renews a lease for its full TTL. Returns the entry time at which it will expire.
     pub async fn keep_alive(&self, lease: Lease) -> Result<Timestamp, WriteError> {
         match self.lease_operation(lease.shard, Operation::KeepAlive(lease.id)).await? {
             OperationResult::KeptAlive { due } => Ok(due),
@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// Ends a lease and removes its keys. Returns their number.
+    /// Revokes a lease and deletes its keys. Returns the number of keys deleted.
     pub async fn revoke_lease(&self, lease: Lease) -> Result<u64, WriteError> {
         match self.lease_operation(lease.shard, Operation::Revoke(lease.id)).await? {
             OperationResult::Revoked { keys } => Ok(keys),
@@ -78,7 +78,7 @@ impl Client {
         }
     }
 
-    /// Returns the time left of a lease, and its keys; `None` if the lease ended.
+    /// Returns a lease's remaining time and keys, or `None` if it no longer exists.
     pub async fn lease(&self, lease: Lease) -> Result<Option<LeaseInfo>, RequestError> {
         let request = Request::Lease { shard: lease.shard, lease: lease.id };
         match self.ask(lease.shard, &request).await? {
@@ -87,8 +87,8 @@ impl Client {
         }
     }
 
-    /// Returns the leases of a shard whose ids are above `after`, those of times to live too, and a time: not before that
-    /// of anything that was committed when this was called.
+    /// Returns a shard's leases with ids above `after`, including those that back TTLs, and a
+    /// timestamp no earlier than any commit that preceded this call.
     pub async fn leases(
         &self,
         shard: ShardId,

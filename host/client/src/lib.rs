@@ -1,8 +1,8 @@
-//! The library for applications that use a cluster: a [`Client`].
+//! The Aspen client library. See [`Client`].
 //!
-//! Promises that every operation ends within its time limit in a result or a typed error, follows the
-//! leader and reconnects by itself. A write or call is applied exactly once, for any number of lost
-//! replies. Light: no wasmtime, no SQLite. Start reading at [`Client`].
+//! Guarantees that every operation returns a result or a typed error within its timeout. The client
+//! follows the leader and reconnects automatically. A write or call is applied exactly once,
+//! however many replies are lost. The crate does not depend on wasmtime or SQLite.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -16,24 +16,24 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
-//! - `wave`: the values of calls as text
+//! Modules in dependency order; each may import only earlier ones:
+//! - `wave`: the text format for arguments and results
 //! - `error`: the errors that applications see
-//! - `arguments`: keys, values and names as types that hold their limits
-//! - `link`, `session`: the way to the node that can answer, and the numbers of requests
+//! - `arguments`: validation of keys, values and names
+//! - `link`, `session`: request routing and request ids
 //! - `client`: connecting, and requests to one shard or to every shard
-//! - `writes`, `reads`: commits, and keys of one moment
+//! - `writes`, `reads`: commits and snapshot reads
 //! - `scan`: ranges over all shards, in order
-//! - `watch`: changes of keys, as they are committed and as they were
-//! - `transaction`: reads and writes that hold together
+//! - `watch`: live and historical key changes
+//! - `transaction`: atomic groups of reads and writes
 //! - `leases`: keys that are removed together
-//! - `consumer`: programs that act on every change once
-//! - `functions`: components, calls, schedules, and notes of calls
+//! - `consumer`: exactly-once change processing
+//! - `functions`: components, calls, schedules and call logs
 //! - `cluster`: nodes, placement, access, quotas, profiles, verification
-//! - `store`: the operations that every store of Aspen has
-//! - `typed`: calls with the types of a component
+//! - `store`: the operations common to all Aspen stores
+//! - `typed`: statically typed calls
 
-// The simulator's runtime has the name and the interface of tokio.
+// The simulator's runtime is a drop-in replacement for tokio.
 #[cfg(madsim)]
 extern crate madsim_tokio as tokio;
 

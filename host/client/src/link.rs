@@ -1,12 +1,11 @@
-//! The link to a cluster: it gets a request to a node that can answer, within the request's time limit.
+//! The link to a cluster: routes each request to a node that can serve it, within its timeout.
 //!
-//! Follows redirects to leaders. If a node does not answer, the link pauses with jitter, goes round the
-//! nodes that have a replica, and asks the node of the next turn for the present placement map. A node
-//! without a replica of the shard names the nodes that have one. So a request reaches the right node,
-//! however old the client's map is. A denial by one node does not end a request: others are asked.
-//! Repeats are safe: reads change nothing, and writes carry request ids.
-//! The routing table is in `link/routing.rs`, the first answer of a cluster in `link/find.rs`, and the way from a
-//! leader that is silent to the next in `link/successor.rs`.
+//! Follows leader redirects. If a node does not respond, the link backs off with jitter, rotates
+//! through the replicas, and refreshes the placement map. A node without a replica returns the
+//! nodes that have one, so requests succeed even with a stale map. If one node denies a request,
+//! others are tried. Retries are safe because reads have no effect and writes carry request ids.
+//! See `link/routing.rs` for the routing table, `link/find.rs` for discovery, and
+//! `link/successor.rs` for leader failover.
 
 mod find;
 mod routing;
@@ -18,8 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{CodecError, decode, encode};
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
 use aspen_core::protocol::{
     ClusterInfo, ErrorReply, Outcome, OutcomeKind, Request, Response, Timed,
@@ -35,18 +34,18 @@ use crate::error::{
 };
 use crate::link::routing::{RoutingTable, Target};
 
-/// First pause after a node did not answer; doubles up to [`PAUSE_MAX`], each with jitter.
+/// Initial retry backoff; doubles up to [`PAUSE_MAX`], with jitter.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// Longest pause between attempts: a leader election takes about a second.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// The way to the cluster.
+/// Routes requests to the cluster.
 pub struct Link {
     transport: Arc<dyn Transport>,
     table: Mutex<RoutingTable>,
-    /// Held by the request that asks who leads, for all that wait.
+    /// Held by the request that looks up the leader on behalf of all waiters.
     asks_who_leads: tokio::sync::Mutex<()>,
-    /// The latest entry time that an answer came with.
+    /// The latest entry time seen in a response.
     time: AtomicU64,
     is_closed: AtomicBool,
     limit: Duration,
@@ -56,12 +55,12 @@ pub struct Link {
 /// The result of one attempt.
 enum Attempt {
     Done(Response),
-    /// Try again, at once if `pause` is false.
+    /// Retry, immediately if `pause` is false.
     Again {
         pause: bool,
         why: Reason,
     },
-    /// Try again after this time, which the node names.
+    /// Retry after the delay that the node specified.
     Later {
         wait: Duration,
         refused: ErrorReply,
@@ -73,14 +72,14 @@ enum Attempt {
     Fail(RequestError),
 }
 
-/// The reason why an attempt brought nothing, for the error at the end.
+/// The reason an attempt failed, for the final error.
 struct Reason {
     text: String,
-    /// True if a node that answers says what is missing. This counts more than the silence of others.
-    is_told: bool,
+    /// True if a node reported the reason, which takes precedence over other nodes' timeouts.
+    is_reported: bool,
 }
 
-/// A response of the cluster.
+/// A response from the cluster.
 pub struct Delivery {
     pub response: Response,
     /// True if an earlier attempt may have been executed, and its response was lost.
@@ -88,7 +87,7 @@ pub struct Delivery {
 }
 
 impl Link {
-    /// Makes a link to `nodes`, of which there is at least one.
+    /// Creates a link to `nodes`, which must not be empty.
     pub fn new(
         transport: Arc<dyn Transport>,
         nodes: Vec<PeerAddr>,
@@ -100,24 +99,24 @@ impl Link {
         Self { transport, table, asks_who_leads, time, is_closed, limit, attempt }
     }
 
-    /// Lets all requests fail from now on.
+    /// Makes all subsequent requests fail.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    /// Encodes a request, as of now.
+    /// Encodes a request with the latest entry time that the client has seen.
     pub fn encode(&self, request: &Request) -> Bytes {
         encode(&Timed { time: self.latest_time(), message: request })
     }
 
-    /// Returns the latest entry time that an answer came with.
+    /// Returns the latest entry time seen in a response.
     pub fn latest_time(&self) -> Timestamp {
         Timestamp::new(self.time.load(Ordering::Relaxed))
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Response, CodecError> {
         let Timed { time, message } = decode::<Timed<Response>>(bytes)?;
-        if is_planted(Defect::TimelessConflict)
+        if is_injected(Bug::TimelessConflict)
             && matches!(&message, Response::Outcome(it) if Outcome::kind_of(it) == OutcomeKind::Conflict)
         {
             return Ok(message);
@@ -131,7 +130,8 @@ impl Link {
         self.attempt
     }
 
-    /// Asks the leader of `shard` until it answers or time is up. `body` is encoded per attempt.
+    /// Sends a request to the leader of `shard`, retrying until the timeout. `body` is encoded per
+    /// attempt.
     pub async fn ask_leader(
         &self,
         shard: ShardId,
@@ -140,7 +140,7 @@ impl Link {
         self.ask(Target::Leader(shard), self.attempt, &body).await
     }
 
-    /// Asks as [`Self::ask_leader`] a request that takes a node up to `takes`.
+    /// Like [`Self::ask_leader`], for a request that may run for up to `takes`.
     pub async fn ask_leader_at_length(
         &self,
         shard: ShardId,
@@ -150,7 +150,7 @@ impl Link {
         self.ask(Target::Leader(shard), self.attempt.max(takes), &body).await
     }
 
-    /// Asks any node with a replica of `shard`.
+    /// Sends a request to any replica of `shard`.
     pub async fn ask_replica(
         &self,
         shard: ShardId,
@@ -159,7 +159,7 @@ impl Link {
         self.ask_replica_at_length(shard, Duration::ZERO, request).await
     }
 
-    /// Asks as [`Self::ask_replica`] a request that may wait for this long at a node.
+    /// Like [`Self::ask_replica`], for a request that may block on the node for this long.
     pub async fn ask_replica_at_length(
         &self,
         shard: ShardId,
@@ -170,7 +170,7 @@ impl Link {
         Ok(self.ask(Target::Replica(shard), attempt, &|| self.encode(request)).await?.response)
     }
 
-    /// Asks any node a request that takes a node up to `takes`.
+    /// Sends a request that may run for up to `takes` to any node.
     pub async fn ask_any_at_length(
         &self,
         takes: Duration,
@@ -180,7 +180,7 @@ impl Link {
         Ok(self.ask(Target::AnyNode, attempt, &|| self.encode(request)).await?.response)
     }
 
-    /// Asks one node, once.
+    /// Sends a request to one node, without retries.
     pub async fn ask_node(
         &self,
         node: &PeerAddr,
@@ -201,22 +201,22 @@ impl Link {
         self.limit
     }
 
-    /// Returns the nodes as last heard.
+    /// Returns the last known nodes.
     pub fn nodes(&self) -> Vec<PeerAddr> {
         self.table().nodes().to_vec()
     }
 
-    /// Notes that a map of this epoch exists: an older map is of the past.
+    /// Records that this epoch exists, which makes older maps stale.
     pub fn must_know(&self, epoch: u64) {
         self.table().announce(epoch);
     }
 
-    /// Returns the newest epoch that was heard of.
+    /// Returns the newest known epoch.
     pub fn known_epoch(&self) -> u64 {
         self.table().known_epoch()
     }
 
-    /// Asks for the placement map and keeps it.
+    /// Fetches and caches the placement map.
     pub async fn cluster(&self) -> Result<ClusterInfo, RequestError> {
         match self
             .ask(Target::AnyNode, self.attempt, &|| self.encode(&Request::Cluster))
@@ -231,15 +231,15 @@ impl Link {
         }
     }
 
-    /// Lets another node answer the next question that any node can answer.
+    /// Switches to another node for requests that any node can serve.
     ///
-    /// A caller that asks one node again and again may never see a change: that node may be cut off from
-    /// the others, or removed without knowing so.
+    /// A caller that polls only one node may never see a change, because that node may be
+    /// partitioned or unaware that it was removed.
     pub fn turn_to_another(&self) {
         self.table().turn_to_another();
     }
 
-    /// Boxed, so that this crate alone compiles what is behind the requests of all programs.
+    /// Boxed so that the request path is compiled once in this crate, not in every application.
     fn ask<'a>(
         &'a self,
         target: Target,
@@ -278,18 +278,18 @@ impl Link {
             };
             let (pause, why) = match result {
                 Attempt::Done(response) => return Ok(Delivery { response, repeated }),
-                // A node denies for itself alone: it may be new, or no node of this cluster.
+                // A denial applies only to that node, which may be new or in another cluster.
                 Attempt::Fail(RequestError::Denied { reason })
                     if denied.insert(node) && denied.len() < self.table().nodes().len() =>
                 {
                     self.table().forget(target, &node);
-                    (false, Reason { text: reason, is_told: true })
+                    (false, Reason { text: reason, is_reported: true })
                 }
                 Attempt::Fail(error) => return Err(error),
                 Attempt::Again { pause, why } => (pause, why),
                 Attempt::Later { wait, refused } if Instant::now() + wait < end => {
                     tokio::time::sleep(wait).await;
-                    (false, told(&refused))
+                    (false, reported(&refused))
                 }
                 Attempt::Later { refused, .. } => return RefusedSnafu { refused }.fail(),
                 Attempt::Unsure { why } => {
@@ -302,10 +302,10 @@ impl Link {
                     (true, why)
                 }
             };
-            // An attempt that the limit cut short says less than the failure before it.
-            let says_more = |before: &Reason| match before.is_told == why.is_told {
+            // An attempt cut short by the deadline is less informative than the previous failure.
+            let says_more = |before: &Reason| match before.is_reported == why.is_reported {
                 true => Instant::now() >= end,
-                false => before.is_told,
+                false => before.is_reported,
             };
             let last = before.filter(says_more).unwrap_or(why);
             if Instant::now() + backoff.peek() >= end {
@@ -320,13 +320,13 @@ impl Link {
         }
     }
 
-    /// Asks after a failure for the map, which may name a leader. The nodes are asked side by side: the failure may be
-    /// that of the node whose turn it is.
+    /// Refreshes the map after a failure, to find a leader. Queries nodes concurrently, because the
+    /// next node may be the one that failed.
     async fn refresh(&self, target: Target) {
         if target.shard().is_none_or(|shard| self.table().has_leader(shard)) {
             return;
         }
-        // One request asks for all. Without an answer the next attempt goes on with what is known.
+        // One request refreshes for all. If that fails, the next attempt uses the cached map.
         if let Ok(_asks_for_all) = self.asks_who_leads.try_lock() {
             let nodes = self.table().nodes_in_turn();
             let _ = self.ask_side_by_side(&nodes, self.attempt / 4).await;
@@ -358,13 +358,13 @@ impl Link {
             }
             Response::Error(ErrorReply::OutcomeUnknown) => {
                 self.table().forget(target, node);
-                Attempt::Unsure { why: told(&ErrorReply::OutcomeUnknown) }
+                Attempt::Unsure { why: reported(&ErrorReply::OutcomeUnknown) }
             }
             Response::Error(
                 refused @ (ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. }),
             ) => {
                 self.table().forget(target, node);
-                Attempt::Again { pause: true, why: told(&refused) }
+                Attempt::Again { pause: true, why: reported(&refused) }
             }
             Response::Error(refused @ ErrorReply::OverBudget { wait_ms }) => {
                 Attempt::Later { wait: Duration::from_millis(wait_ms), refused }
@@ -377,7 +377,7 @@ impl Link {
     fn failed(&self, target: Target, node: &PeerAddr, error: &NetError) -> Attempt {
         self.table().note_failure(target, node);
         let text = match error {
-            // A peer that is gone loses its connection sooner.
+            // A dead peer's connection would have timed out sooner.
             NetError::Deadline { sent: true, after, .. } if *after > IDLE_TIMEOUT => format!(
                 "{} answers, but has no result after {after:?}: the request is slow, or no \
                  majority of the shard's replicas answers",
@@ -395,7 +395,7 @@ impl Link {
         }
     }
 
-    /// The node does not lead: the leader that it names is asked next.
+    /// Handles a redirect by trying the indicated leader next.
     fn redirected(
         &self,
         target: Target,
@@ -403,13 +403,13 @@ impl Link {
         leader: Option<(NodeId, String)>,
     ) -> Attempt {
         let refused = ErrorReply::NotLeader { leader: leader.clone() };
-        let why = Reason { is_told: leader.is_none(), text: refused.to_string() };
+        let why = Reason { is_reported: leader.is_none(), text: refused.to_string() };
         let leader = leader.and_then(|(_, address)| address.parse().ok());
         let is_news = self.table().note_leader(target, node, leader);
         Attempt::Again { pause: !is_news, why }
     }
 
-    /// The node has no replica: a node that has one by its map is asked next.
+    /// Handles a node without a replica by trying one of the replicas in its map next.
     fn misplaced(&self, target: Target, node: &PeerAddr, refused: ErrorReply) -> Attempt {
         let why = silent(refused.to_string());
         self.table().forget(target, node);
@@ -427,12 +427,12 @@ impl Link {
     }
 }
 
-/// Returns the reason that a node gives which answers.
-fn told(refused: &ErrorReply) -> Reason {
-    Reason { text: refused.to_string(), is_told: true }
+/// Returns a reason that a node reported.
+fn reported(refused: &ErrorReply) -> Reason {
+    Reason { text: refused.to_string(), is_reported: true }
 }
 
 /// Returns a reason that says nothing about the shard.
 fn silent(text: String) -> Reason {
-    Reason { text, is_told: false }
+    Reason { text, is_reported: false }
 }

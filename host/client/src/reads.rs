@@ -1,8 +1,8 @@
 //! Reads: keys, and pages of a range on one shard.
 //!
-//! Promises that the keys of one `read` are seen at one moment, also on several shards
-//! (`reads/many_shards.rs`), and so are those of one page of one shard. Leaves out scans, which are made
-//! of such pages (`scan.rs`).
+//! Guarantees that one `read` sees a consistent snapshot, even across shards
+//! (`reads/many_shards.rs`), as does each page from one shard. Out of scope: scans, which combine
+//! pages (`scan.rs`).
 //!
 //! ```no_run
 //! # async fn example(client: aspen_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -30,19 +30,19 @@ use crate::client::Client;
 use crate::client::requests::outcome;
 use crate::error::*;
 
-/// Keys as they were at one moment.
+/// Records read at a single point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Records {
-    /// The shard's revision; of keys on several shards that of one of them.
+    /// The shard's revision. For a multi-shard read, the revision of one of the shards.
     pub revision: Revision,
-    /// One per key, in the order asked; `None` for an absent key.
+    /// One per key, in request order; `None` for an absent key.
     pub records: Vec<Option<Record>>,
 }
 
-/// The result of a read with conditions; `Err` if a condition does not hold at the revision that is read.
+/// The result of a conditional read; `Err` if a condition fails at the read revision.
 pub(crate) type ConditionalRead<T> = Result<T, Outcome>;
 
-/// Allows an answer of this age, by the clock of the node that gives it.
+/// Allows a response up to `max_age` old, as measured by the responding node's clock.
 pub fn stale(max_age: Duration) -> Consistency {
     Consistency::Stale { max_age_ms: u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX) }
 }
@@ -54,10 +54,10 @@ impl Client {
         read.records.pop().context(ProtocolSnafu)
     }
 
-    /// Reads up to [`aspen_core::limits::TXN_OPS_MAX`] keys, all as they were at one moment.
+    /// Atomically reads up to [`aspen_core::limits::TXN_OPS_MAX`] keys.
     ///
-    /// Keys on several shards are asked for twice, and cannot be stale. If they are written all the time, a
-    /// transaction reads them, within its limits: see [`aspen_core::limits::RESULTS_BYTES_MAX`].
+    /// A multi-shard read queries each shard twice and cannot be stale. Under constant writes it
+    /// falls back to a transaction, which is subject to [`aspen_core::limits::RESULTS_BYTES_MAX`].
     pub async fn read(
         &self,
         keys: impl IntoIterator<Item: AsRef<[u8]>>,
@@ -76,7 +76,7 @@ impl Client {
         read.ok().context(ProtocolSnafu)
     }
 
-    /// Reads keys if `reads` hold at that revision; else returns the outcome that a transaction with
+    /// Reads keys if `reads` are still valid. Otherwise returns the outcome that a transaction with
     /// `reads` would get.
     pub(crate) async fn read_checked(
         &self,

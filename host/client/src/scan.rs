@@ -1,4 +1,4 @@
-//! Scans: all shards at once, merged by key, page by page.
+//! Paginated scans that read all shards concurrently and merge by key.
 //!
 //! ```text
 //! s1   [ a  d ] [ k .. being fetched ]     one page that is read, one that is fetched meanwhile
@@ -7,26 +7,26 @@
 //! pages  a b c d | f ...                    a page ends where a shard has to be waited for
 //! ```
 //!
-//! Promises the entries of a range in order, each once, in memory that does not grow with the range
-//! or the number of shards: two pages of each shard, [`SCAN_BUFFER_BYTES`] for all of them together,
-//! or two entries of each shard where those are larger. A scan sees one of three things:
+//! Guarantees that each entry in the range is returned once, in order, in bounded memory: two pages
+//! per shard totaling [`SCAN_BUFFER_BYTES`], or two entries per shard if that is larger. There are
+//! three consistency modes:
 //!
-//! - **page by page** (the default): each page of one shard is of one revision, linearizable when it is
-//!   read. Pages of one shard follow each other in time. Pages of several shards are read at the same
-//!   time: a transaction that commits meanwhile may be seen in part.
-//! - **consistent** (`one_moment`): the whole scan is of one moment in the strict serial order, not before
-//!   the scan was asked for. Opening costs three round trips between the nodes; for about one of them
-//!   nothing is applied. A node that stops takes its part of the view with it.
+//! - **page by page** (the default): each page is a linearizable read of one shard at one revision.
+//!   A shard's pages are read in sequence, but shards are read concurrently, so a transaction that
+//!   commits during the scan may be partially visible.
+//! - **consistent** (`snapshot`): the scan sees one point in the strict serial order, no earlier
+//!   than the request. Opening it takes three round trips between nodes and pauses apply for about
+//!   one of them. If a node stops, its part of the view is lost.
 //!
-//! - **of the past** (`at`): the whole scan is of a moment that is over. Nothing waits for it. The nodes read what
-//!   has changed since, so the cost grows with that.
+//! - **historical** (`at`): the scan sees a past point in time and blocks nothing. Its cost grows
+//!   with the changes since then, which the nodes must read.
 //!
-//! A range whose keys all have one tag asks one shard, in all cases.
+//! In every mode, a range within a single tag reads only one shard.
 //!
 //! ```no_run
 //! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::RequestError> {
 //! use aspen_client::{KeyRange, ScanOptions};
-//! let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+//! let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
 //! let mut scan = client.scan_stream(KeyRange::prefix("account/"), options).await?;
 //! while let Some(items) = scan.next_page().await? {
 //!     for item in items {
@@ -59,28 +59,28 @@ pub use options::{SCAN_BUFFER_BYTES, ScanOptions};
 /// One page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanPage {
-    /// The entries, in the order asked.
+    /// The entries, in the requested order.
     pub items: Vec<Item>,
-    /// The revision that they were read at, if the range is on one shard. A transaction's `unchanged`
-    /// takes it, for the range up to the end of the page.
+    /// The read revision, if the range is on one shard. Pass it to a transaction's `unchanged` for
+    /// the range up to the end of the page.
     pub revision: Option<Revision>,
-    /// Continues after the last of them; `None` at the end of the range.
+    /// A token that resumes after the last entry; `None` at the end of the range.
     pub next: Option<ScanToken>,
 }
 
-/// A scan under way. Dropping it ends it.
+/// An open scan. Dropping it closes it.
 pub struct Scan {
     client: Client,
     range: KeyRange,
     reverse: bool,
-    /// Entries still wanted.
+    /// Entries remaining before the limit.
     left: usize,
     sources: Vec<Source>,
-    /// The next entry of each shard that has one here, and the place of the shard in `sources`.
+    /// Each shard's next buffered entry, with the shard's index in `sources`.
     heads: BTreeMap<Key, (usize, Record)>,
-    /// The last entry given.
+    /// The last key returned.
     last: Option<Key>,
-    one_moment: bool,
+    snapshot: bool,
     view: Option<OpenView>,
 }
 
@@ -94,7 +94,7 @@ impl Client {
         Scan::open(self, range.into(), options, true).await
     }
 
-    /// Scans the keys of one shard, as [`Self::scan_stream`] does those of all.
+    /// Like [`Self::scan_stream`], for a single shard.
     pub async fn scan_shard(
         &self,
         shard: ShardId,
@@ -103,8 +103,8 @@ impl Client {
         Scan::open_on(self, vec![shard], KeyRange::all(), options, true).await
     }
 
-    /// Continues a scan as [`Self::scan_stream`]: the token brings its range and direction, the rest is
-    /// in `options`. A token has no view: a consistent scan that continues is of a moment of its own.
+    /// Like [`Self::scan_stream`], but resumes from a token, which supplies the range and
+    /// direction. Tokens do not hold a view, so a resumed snapshot scan uses a new snapshot.
     pub async fn scan_stream_on(
         &self,
         token: &ScanToken,
@@ -114,8 +114,8 @@ impl Client {
         Scan::open(self, range, ScanOptions { reverse, ..options }, true).await
     }
 
-    /// Returns the entries of a range, in order, up to `options.limit`: all of them in memory.
-    /// [`Self::scan_stream`] reads ranges that do not fit there.
+    /// Collects up to `options.limit` entries of a range, in order. Use [`Self::scan_stream`] for
+    /// ranges that do not fit in memory.
     pub async fn scan(
         &self,
         range: impl Into<KeyRange>,
@@ -129,8 +129,8 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns up to `options.limit` entries of a range (a page of some size if 0), with a token that
-    /// continues after them: now or later, in this program or another.
+    /// Returns up to `options.limit` entries of a range (a default page size if 0), and a
+    /// continuation token that any process can use later.
     pub async fn scan_page(
         &self,
         range: impl Into<KeyRange>,
@@ -139,7 +139,7 @@ impl Client {
         self.page_of(range.into(), options).await
     }
 
-    /// Continues a scan. The token brings its range and direction; the rest is in `options`.
+    /// Resumes a scan. The token supplies the range and direction; `options` supplies the rest.
     pub async fn scan_on(
         &self,
         token: &ScanToken,
@@ -159,7 +159,7 @@ impl Client {
         let mut scan = Scan::open(self, range, ScanOptions { limit, ..options }, false).await?;
         let mut items = scan.next_page().await?.unwrap_or_default();
         let mut bytes: usize = items.iter().map(size).sum();
-        // Of one shard this is one page, for a page has one revision.
+        // A single-shard scan returns exactly one page, so that it has a single revision.
         while scan.sources.len() > 1
             && bytes < SCAN_PAGE_BYTES
             && let Some(more) = scan.next_page().await?
@@ -191,16 +191,16 @@ impl Scan {
         options: ScanOptions,
         reads_ahead: bool,
     ) -> Result<Scan, RequestError> {
-        let ScanOptions { reverse, limit, one_moment, at, consistency, .. } = options;
-        let has_view = one_moment || at.is_some();
+        let ScanOptions { reverse, limit, snapshot, at, consistency, .. } = options;
+        let has_view = snapshot || at.is_some();
         ensure!(!has_view || consistency == Consistency::Linearizable, StaleViewSnafu);
         let view = match at {
             _ if shards.is_empty() || !has_view => None,
             None => Some(OpenView::open(client, &range, &shards).await?),
-            Some(at) => Some(OpenView::open_past(client, &range, &shards, at).await?),
+            Some(at) => Some(OpenView::open_historical(client, &range, &shards, at).await?),
         };
         // A later change may have an earlier revision than one that the view has.
-        let one_moment = one_moment && at.is_none();
+        let snapshot = snapshot && at.is_none();
         let left = if limit == 0 { usize::MAX } else { limit };
         let size = PageSize::new(shards.len(), left, reads_ahead);
         let source = |shard: &ShardId| {
@@ -210,12 +210,11 @@ impl Scan {
         let mut sources: Vec<Source> = shards.iter().map(source).collect();
         sources.iter_mut().for_each(|source| source.fetch_if_due(client, left));
         let (client, heads) = (client.clone(), BTreeMap::new());
-        Ok(Scan { client, range, reverse, left, sources, heads, last: None, one_moment, view })
+        Ok(Scan { client, range, reverse, left, sources, heads, last: None, snapshot, view })
     }
 
-    /// Returns the next entries, at most [`SCAN_ENTRIES_MAX`] of them; `None` at the end of the range, or
-    /// when all entries wanted were given. After an error it can be called again, and continues where it
-    /// was; only a view that is lost stays lost.
+    /// Returns up to [`SCAN_ENTRIES_MAX`] more entries, or `None` at the end of the range or the
+    /// limit. Can be retried after an error without losing its position, unless the view was lost.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, RequestError> {
         if self.left == 0 {
             self.close_view().await;
@@ -250,7 +249,7 @@ impl Scan {
         Ok(Some(items))
     }
 
-    /// Returns a token that continues after the last entry given; `None` at the end of the range.
+    /// Returns a token that resumes after the last entry returned; `None` at the end of the range.
     pub fn token(&self) -> Option<ScanToken> {
         let is_through = self.heads.is_empty() && self.sources.iter().all(Source::is_through);
         let rest = match &self.last {
@@ -261,20 +260,20 @@ impl Scan {
         (!is_through).then_some(token)
     }
 
-    /// Returns the revision of the page that came last, if the scan is of one shard.
+    /// Returns the revision of the latest page of a single-shard scan.
     pub fn revision(&self) -> Option<Revision> {
         if let [only] = &self.sources[..] { only.revision() } else { None }
     }
 
-    /// Returns a token for a watch that tells every change after the moment of this scan: so a program reads the keys,
-    /// and then follows them without a gap. `None` if the scan is not consistent, or has not come to its end yet.
+    /// Returns a token for watching every change after this scan's snapshot, with no gap. Returns
+    /// `None` if this is not a consistent scan or it has not finished.
     pub fn watch_token(&self) -> Option<WatchToken> {
-        let told = self.sources.iter().map(|source| Some((source.shard(), source.revision()?)));
-        let told = told.collect::<Option<Vec<_>>>().filter(|_| self.one_moment)?;
-        Some(WatchToken::new(self.client.cluster_id(), self.range.clone(), told))
+        let reported = self.sources.iter().map(|source| Some((source.shard(), source.revision()?)));
+        let reported = reported.collect::<Option<Vec<_>>>().filter(|_| self.snapshot)?;
+        Some(WatchToken::new(self.client.cluster_id(), self.range.clone(), reported))
     }
 
-    /// Ends the scan, and waits until the nodes know; dropping it lets them know too.
+    /// Closes the scan and waits until the nodes are notified. Dropping it also notifies them.
     pub async fn close(mut self) {
         self.close_view().await;
     }
@@ -285,7 +284,7 @@ impl Scan {
         }
     }
 
-    /// Puts the next entry of a source among the heads, if the source has one here. Returns true if so.
+    /// Moves a source's next buffered entry to `heads`. Returns false if there is none.
     fn next_head(&mut self, at: usize) -> bool {
         let Some(Item { key, record }) = self.sources[at].next() else { return false };
         self.heads.insert(key, (at, record));

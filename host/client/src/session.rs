@@ -1,7 +1,8 @@
-//! The client's side of a session: numbers for requests, and the outcomes that may be forgotten.
+//! The client side of a session: assigns sequence numbers and tracks which outcomes can be
+//! discarded.
 //!
-//! Promises that numbers in flight span no more than the state machine remembers, so that no
-//! outcome is lost while it is wanted. A request that its caller gave up holds no number.
+//! Guarantees that in-flight sequence numbers fit in the state machine's deduplication window, so
+//! no outcome is lost while it is needed. A canceled request releases its number.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +15,7 @@ use tokio::sync::Notify;
 pub struct Session {
     id: SessionId,
     state: Mutex<State>,
-    room: Notify,
+    space: Notify,
 }
 
 struct State {
@@ -22,7 +23,7 @@ struct State {
     in_flight: BTreeSet<u64>,
 }
 
-/// A number in use; dropping it says that the outcome is no longer wanted.
+/// A sequence number in use. Dropping it signals that the outcome is no longer needed.
 pub struct RequestSlot {
     session: Arc<Session>,
     sequence: u64,
@@ -32,17 +33,17 @@ impl Session {
     /// Wraps a session that the state machine opened.
     pub fn new(id: SessionId) -> Arc<Self> {
         let state = State { next: 1, in_flight: BTreeSet::new() };
-        Arc::new(Self { id, state: Mutex::new(state), room: Notify::new() })
+        Arc::new(Self { id, state: Mutex::new(state), space: Notify::new() })
     }
 
     /// Takes the next number; waits while too many are in flight.
     pub async fn slot(self: &Arc<Self>) -> RequestSlot {
         loop {
-            let room = self.room.notified();
+            let space = self.space.notified();
             if let Some(sequence) = self.try_take() {
                 return RequestSlot { session: self.clone(), sequence };
             }
-            room.await;
+            space.await;
         }
     }
 
@@ -64,7 +65,7 @@ impl Session {
 }
 
 impl RequestSlot {
-    /// Returns the request id to send, with the outcomes that may be forgotten as of now.
+    /// Returns the request id to send, which also indicates the outcomes that can be discarded.
     pub fn request(&self) -> RequestId {
         let state = self.session.lock();
         let acknowledged = state.in_flight.first().copied().unwrap_or(state.next);
@@ -75,7 +76,7 @@ impl RequestSlot {
 impl Drop for RequestSlot {
     fn drop(&mut self) {
         self.session.lock().in_flight.remove(&self.sequence);
-        self.session.room.notify_one();
+        self.session.space.notify_one();
     }
 }
 

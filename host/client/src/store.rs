@@ -1,9 +1,9 @@
-//! [`KeyValueStore`]: the operations that every store of Aspen has.
+//! [`KeyValueStore`]: the operations common to all Aspen stores.
 //!
-//! Code that is written against it works with a [`Client`] of a cluster far away, and with a node in its
-//! own process (`aspen_node::ShardedRaftNode`), alone or one of many. Promises as [`Client`] does
-//! linearizable reads, and strictly serializable writes over any number of shards, each applied exactly
-//! once. Leaves out operations that only some programs need: pages, leases, closures, administration.
+//! Code written against this trait works with a remote [`Client`] and with an embedded node
+//! (`aspen_node::ShardedRaftNode`), standalone or clustered. Guarantees linearizable reads and
+//! strictly serializable, exactly-once writes across any number of shards. Out of scope:
+//! pagination, leases, closures and administration.
 
 use std::future::Future;
 
@@ -24,7 +24,7 @@ pub trait KeyValueStore: Send + Sync {
     /// Returns the record of a key, if it exists.
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Record>, RequestError>> + Send;
 
-    /// Returns the entries of a range, in the order of keys.
+    /// Returns the entries of a range in key order.
     fn scan(
         &self,
         range: KeyRange,
@@ -41,7 +41,7 @@ pub trait KeyValueStore: Send + Sync {
     /// Removes one key; it need not exist.
     fn delete(&self, key: &[u8]) -> impl Future<Output = Result<WriteReply, WriteError>> + Send;
 
-    /// Does a transaction, on one shard or across shards.
+    /// Executes a single-shard or cross-shard transaction.
     fn write(&self, transact: Transact) -> impl Future<Output = Result<Commit, WriteError>> + Send;
 
     /// Calls a function on the shard of `key`.

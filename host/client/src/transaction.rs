@@ -1,22 +1,22 @@
-//! Transactions: in one chain, or as a closure that is run until it commits.
+//! Transactions, written as a builder chain or as a closure that is retried until it commits.
 //!
 //! ```text
 //! attempt 1   get a (r7)   get b, if a is still as of r7   commit: a, b as read?  conflict at r9
 //! attempt 2   a and b as of r9 came with the conflict      commit: a, b as of r9?  committed r10
 //! ```
 //!
-//! Promises of the closure form:
-//! - Every read sees one view of its shard, and the transaction's own writes: a read is answered only if
-//!   all earlier reads on that shard still hold.
-//! - The commit checks everything that was read. The writes happen once or not at all, also when a reply
-//!   is lost, because a commit has a request id of its session.
-//! - A conflict brings the present records, so that a retry usually needs no read.
+//! The closure API guarantees:
+//! - Reads see a consistent view of each shard, plus the transaction's own writes. A read succeeds
+//!   only if all earlier reads on that shard are still valid.
+//! - The commit validates all reads. It carries a request id, so the writes are applied at most
+//!   once, even if a reply is lost.
+//! - A conflict returns the current records, so a retry usually needs no reads.
 //!
-//! Reads on several shards may be of different moments until the commit compares them. A closure that
-//! relies on a relation between such keys may see it broken, in an attempt that then does not commit.
+//! Reads on different shards may be mutually inconsistent until the commit validates them. A
+//! closure may therefore see a cross-shard invariant violated, but that attempt will not commit.
 //!
-//! The chain is in `chain.rs`; the closure form in `closure.rs`, over `attempt.rs`, `read_write_set.rs`
-//! and `range_reads.rs`.
+//! The builder is in `chain.rs`. The closure API is in `closure.rs`, built on `attempt.rs`,
+//! `read_write_set.rs` and `range_reads.rs`.
 
 mod chain;
 

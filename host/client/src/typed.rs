@@ -1,8 +1,8 @@
-//! Typed calls: the parts of the modules that `aspen client-gen` writes.
+//! Typed calls: runtime support for the modules that `aspen client-gen` generates.
 //!
-//! Such a module has a struct for the component with one method for each function, and one Rust type
-//! for each type of its WIT. A method takes the arguments and returns a [`Call`]. The program names the
-//! key that routes the call, and then awaits, queries or tries it:
+//! A generated module has a struct with one method per function, and a Rust type for each WIT type.
+//! A method takes the arguments and returns a [`Call`]. The application sets the routing key, then
+//! runs it as a call, query or dry run:
 //!
 //! ```text
 //! bank.transfer("ada", "ben", 30).key("ada").await?              once, through the log
@@ -11,10 +11,10 @@
 //! bank.transfer("ada", "ben", 30).key("ada").call_if(reads).await?   if these still hold
 //! ```
 //!
-//! Promises that arguments of a wrong type, or a missing key, do not compile. An error of the function
-//! itself is [`TypedCallError::Returned`]. A function that is not the one that the module was made for
-//! gives [`TypedCallError::Changed`], no panic.
-//! Leaves out writing the modules: the program `aspen` does.
+//! Guarantees that a wrong argument type or a missing key is a compile error. The function's own
+//! errors become [`TypedCallError::Returned`]. A function that no longer matches the module yields
+//! [`TypedCallError::Changed`] rather than a panic. Out of scope: code generation, which is in the
+//! `aspen` binary.
 
 mod convert;
 mod error;

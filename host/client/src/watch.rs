@@ -1,4 +1,4 @@
-//! Watching: every change of the keys of a range, from all shards, as it is committed.
+//! Watches: stream every committed change in a key range, from all shards.
 //!
 //! ```text
 //! s1   r41: a 1 -> 2             r42: a removed
@@ -6,11 +6,11 @@
 //! watch [s1 r41] [s2 r7] [s1 r42]
 //! ```
 //!
-//! Promises the changes of each shard in order, with no gap and no repeat, whatever nodes stop, move or lose the
-//! lead meanwhile; the changes of one revision come together. Between shards there is no order: a transaction
-//! across shards comes as one change set for each of its shards, which name the same transaction. [`Cuts`] bring an
-//! order. A watch asks for
-//! changes when it has room for them, so a slow program costs the cluster no memory.
+//! Guarantees that each shard's changes arrive in order, without gaps or duplicates, across node
+//! failures, moves and leader changes. Changes in one revision arrive together. There is no
+//! ordering between shards: a cross-shard transaction yields one change set per shard, each with
+//! the same transaction id. Use [`Cuts`] for a global order. Watches are pull-based, which provides
+//! backpressure: a slow application uses no extra cluster memory.
 //!
 //! ```no_run
 //! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::RequestError> {
@@ -21,7 +21,7 @@
 //!     for change in &set.changes {
 //!         println!("{} {} {:?}", set.revision, change.key, change.after);
 //!     }
-//!     // A later program goes on from here, within the retention.
+//!     // Another process can resume from this token within the retention period.
 //!     let _token = watch.token().to_string();
 //! }
 //! # }
@@ -51,22 +51,23 @@ pub use cuts::{Cut, Cuts};
 pub use mark::Mark;
 pub use versions::Versions;
 
-/// The time before a shard is asked again after an error: a program may call [`Watch::next`] again at once.
+/// Delay before retrying a shard, since the application may call [`Watch::next`] immediately after
+/// an error.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
-/// The place at which a watch begins.
+/// The start position of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WatchFrom {
-    /// After all changes that were committed before the watch was asked for.
+    /// After all changes committed before the watch was requested.
     #[default]
     Now,
-    /// At the oldest change that is kept.
+    /// At the oldest retained change.
     Start,
     /// After all changes up to this entry time.
     Time(Timestamp),
     /// After this revision. The range must lie on one shard.
     Revision(Revision),
-    /// After the changes that an earlier watch has told: [`Watch::token`]. The token brings its range.
+    /// Resume an earlier watch from [`Watch::token`]. The token includes the range.
     Token(WatchToken),
 }
 
@@ -74,28 +75,28 @@ pub enum WatchFrom {
 #[derive(Clone, Debug, Default)]
 pub struct WatchOptions {
     pub from: WatchFrom,
-    /// Tell the records before the changes too; else [`Change::before`] is `None` for every change.
+    /// Include previous records. Otherwise [`Change::before`] is always `None`.
     ///
     /// [`Change::before`]: aspen_core::change::Change::before
     pub before: bool,
-    /// Leave values out.
+    /// Omit values.
     pub keys_only: bool,
 }
 
-/// A watch under way. Dropping it ends it.
+/// An open watch. Dropping it closes it.
 pub struct Watch {
     client: Client,
     range: KeyRange,
     sources: Vec<Source>,
     /// The pages that are being fetched.
     fetches: FuturesUnordered<Fetch>,
-    /// The shard whose page is told at present, by its place in `sources`.
+    /// The index in `sources` of the shard whose page is being delivered.
     current: usize,
 }
 
 impl Client {
-    /// Watches the keys of a range. Every change that is committed after this returns is told, and with
-    /// [`WatchFrom::Now`] none that was acknowledged before it was called.
+    /// Watches a key range. Delivers every change committed after this returns. With
+    /// [`WatchFrom::Now`], changes acknowledged before the call are not delivered.
     pub async fn watch(
         &self,
         range: impl Into<KeyRange>,
@@ -113,14 +114,14 @@ impl Client {
         Ok(watch)
     }
 
-    /// Returns the keys of a range as of one moment, and a watch that tells every later change. For more keys than fit into
-    /// memory, or a watch with options, see [`crate::Scan::watch_token`].
+    /// Returns a snapshot of a range, and a watch for all later changes. For ranges that do not fit
+    /// in memory, or to set watch options, see [`crate::Scan::watch_token`].
     pub async fn watch_from_scan(
         &self,
         range: impl Into<KeyRange>,
     ) -> Result<(Vec<Item>, Watch), RequestError> {
         let (range, mut items) = (range.into(), vec![]);
-        let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+        let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
         let mut scan = self.scan_stream(range.clone(), options).await?;
         while let Some(page) = scan.next_page().await? {
             items.extend(page);
@@ -129,7 +130,7 @@ impl Client {
         Ok((items, self.watch(range, WatchOptions { from, ..WatchOptions::default() }).await?))
     }
 
-    /// Returns the place in the changes of each shard at which to begin, and the range, which a token brings.
+    /// Returns each shard's start position, and the range, which may come from a token.
     fn places(
         &self,
         range: KeyRange,
@@ -144,13 +145,14 @@ impl Client {
                 ChangesFrom::After(*revision)
             }
             WatchFrom::Token(token) => {
-                let (range, told) = token.clone().open(self.cluster_id()).map_err(Invalid::from)?;
-                let shards = told.iter().map(|(shard, _)| *shard);
+                let (range, reported) =
+                    token.clone().open(self.cluster_id()).map_err(Invalid::from)?;
+                let shards = reported.iter().map(|(shard, _)| *shard);
                 if !shards.eq(self.shards_of(&range)) {
-                    return Err(Invalid::from(TokenError::Damaged).into());
+                    return Err(Invalid::from(TokenError::Corrupt).into());
                 }
-                let place = |(shard, told)| (shard, ChangesFrom::After(told));
-                return Ok((range, told.into_iter().map(place).collect()));
+                let place = |(shard, reported)| (shard, ChangesFrom::After(reported));
+                return Ok((range, reported.into_iter().map(place).collect()));
             }
         };
         let places = self.shards_of(&range).into_iter().map(|shard| (shard, from)).collect();
@@ -159,9 +161,10 @@ impl Client {
 }
 
 impl Watch {
-    /// Returns the next change set, with the changes that are in the range. Waits for as long as nothing changes.
+    /// Waits for the next change set, filtered to the range.
     ///
-    /// After an error it can be called again, and goes on where it was. Only [`RequestError::Compacted`] lasts.
+    /// Can be retried after an error without losing its position. Only [`RequestError::Compacted`]
+    /// is permanent.
     pub async fn next(&mut self) -> Result<ChangeSet, RequestError> {
         loop {
             if let Some(set) = self.step().await? {
@@ -170,10 +173,11 @@ impl Watch {
         }
     }
 
-    /// Returns the next change set; `None` once all changes up to the mark are told. Some later ones may have been told
-    /// by then.
+    /// Returns the next change set, or `None` once all changes up to `mark` have been delivered.
+    /// Some later changes may also have been delivered.
     pub async fn next_until(&mut self, mark: &Mark) -> Result<Option<ChangeSet>, RequestError> {
-        while !self.sources.iter().all(|source| mark.is_reached(source.shard(), source.told())) {
+        while !self.sources.iter().all(|source| mark.is_reached(source.shard(), source.reported()))
+        {
             if let Some(set) = self.step().await? {
                 return Ok(Some(set));
             }
@@ -181,7 +185,7 @@ impl Watch {
         Ok(None)
     }
 
-    /// Returns the next change set that is here. If none is, waits for a page and returns `None`.
+    /// Returns the next buffered change set. If there is none, waits for a page and returns `None`.
     async fn step(&mut self) -> Result<Option<ChangeSet>, RequestError> {
         let next = self.sources.get_mut(self.current).context(ProtocolSnafu)?.next();
         if next.is_some() {
@@ -192,7 +196,7 @@ impl Watch {
             self.current = at;
             return Ok(None);
         }
-        // Cancelled here, nothing is lost: the fetches go on.
+        // Cancel safe: the fetches keep running.
         let Arrival { at, page } = self.fetches.next().await.context(ProtocolSnafu)?;
         let page = page.inspect_err(|_| self.fetch(at, ERROR_PAUSE));
         self.sources[at].take(page?);
@@ -206,16 +210,16 @@ impl Watch {
         &self.range
     }
 
-    /// Returns a token from which another watch goes on after the changes that this one has told.
+    /// Returns a token that resumes after the changes delivered so far.
     pub fn token(&self) -> WatchToken {
-        let told: Vec<(ShardId, Revision)> =
-            self.sources.iter().map(|source| (source.shard(), source.told())).collect();
-        WatchToken::new(self.client.cluster_id(), self.range.clone(), told)
+        let reported: Vec<(ShardId, Revision)> =
+            self.sources.iter().map(|source| (source.shard(), source.reported())).collect();
+        WatchToken::new(self.client.cluster_id(), self.range.clone(), reported)
     }
 
-    /// Returns the revision up to which all changes of each shard are told.
+    /// Returns the revision through which each shard's changes have been delivered.
     fn places(&self) -> impl Iterator<Item = Revision> {
-        self.sources.iter().map(Source::told)
+        self.sources.iter().map(Source::reported)
     }
 
     fn fetch(&mut self, at: usize, pause: Duration) {

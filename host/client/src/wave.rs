@@ -1,13 +1,13 @@
 //! Typed values as text: WAVE, the component model's value encoding
 //! (bytecodealliance/wasm-tools, `wasm-wave`), over our own [`Val`] and [`Type`].
 //!
-//! One rule for arguments and results: a `string` is the text itself, whatever is in it; a value of any
-//! other type is WAVE. Promises that [`parse_args`] reads back what [`text`] prints, for every type, and
-//! that an error names the argument, the field and the type expected there.
+//! In both arguments and results, a `string` is taken verbatim and every other type uses WAVE.
+//! Guarantees that [`parse_args`] can parse the output of [`text`] for every type, and that errors
+//! name the argument, the field and the expected type.
 //!
-//! Differs from WAVE in three points. A `list<u8>` may be text in quotes. Quoted text may have `\xNN`, and
-//! line breaks as they are; so there is no form of its own for several lines. A case named like a keyword
-//! (`ok`) needs its `%` only where the keyword is possible too.
+//! There are three deviations from WAVE. A `list<u8>` may be a quoted string. Quoted strings may
+//! contain `\xNN` and literal line breaks, so there is no multiline syntax. A case named after a
+//! keyword (`ok`) needs `%` only where it is ambiguous.
 
 mod error;
 mod tokens;
@@ -25,7 +25,7 @@ use crate::wave::error::{CountSnafu, InsideSnafu};
 use crate::wave::read::read;
 use crate::wave::tokens::Tokens;
 
-/// Reads the arguments of a function from texts.
+/// Parses a function's arguments from strings.
 pub fn parse_args(
     function: &FunctionSignature,
     texts: &[impl AsRef<str>],
@@ -80,7 +80,7 @@ mod tests {
         Some(Box::new(ty))
     }
 
-    /// Names of fields, cases and flags: keywords among them.
+    /// Names for fields, cases and flags, including keywords.
     const LABELS: [&str; 10] =
         ["a", "b-2", "HTTP3", "true", "nan", "inf", "some", "none", "ok", "err"];
 
@@ -114,7 +114,7 @@ mod tests {
         })
     }
 
-    /// Values of a type. There is one NaN: WAVE has one, and functions see one.
+    /// Generates values of a type. Only one NaN is used, since WAVE and functions have only one.
     pub fn any_val(ty: &Type) -> BoxedStrategy<Val> {
         let payload = |ty: &Option<Box<Type>>| match ty {
             Some(ty) => any_val(ty).prop_map(|val| Some(Box::new(val))).boxed(),

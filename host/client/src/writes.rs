@@ -1,7 +1,7 @@
 //! Writes: one key, or a transaction in one request.
 //!
-//! Promises that a write is applied exactly once, or ends in an error that says if it may have been
-//! applied. A transaction on several shards is committed on all of them or on none. Leaves out
+//! Guarantees that a write is either applied exactly once or returns an error that indicates
+//! whether it may have been applied. Cross-shard transactions are atomic. Out of scope:
 //! transactions that read first (`transaction.rs`).
 
 mod delete_range;
@@ -24,22 +24,22 @@ enum Home {
 /// A committed write of one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteReply {
-    /// The shard's revision after it.
+    /// The shard's revision after the commit.
     pub revision: Revision,
-    /// After a put the key's version; after a delete the version that was removed, 0 if none was.
+    /// For a put, the key's new version. For a delete, the removed version, or 0 if there was none.
     pub version: Version,
 }
 
 /// A committed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// The shard's revision after it.
+    /// The shard's revision after the commit.
     pub revision: Revision,
     /// Entry time of the commit.
     pub time: Timestamp,
-    /// True if every read held. Of compare, then, else it tells which branch was done.
+    /// True if every read was valid. For compare/then/else, indicates which branch ran.
     pub succeeded: bool,
-    /// One per operation done, in order.
+    /// One result per executed operation, in order.
     pub results: Vec<OperationResult>,
 }
 
@@ -59,7 +59,7 @@ impl Client {
         self.write_one(WriteOp::Delete { key: to_key(key)? }).await
     }
 
-    /// Writes one key that is removed again after a time, or with a lease.
+    /// Writes one key with a TTL or a lease.
     pub async fn put_expiring(
         &self,
         key: impl AsRef<[u8]>,
@@ -80,19 +80,18 @@ impl Client {
         }
     }
 
-    /// Does a write: any form of [`aspen_core::transaction::WriteCommand`], or the command of a
+    /// Executes any [`aspen_core::transaction::WriteCommand`], or a command built with
     /// [`aspen_core::transaction::TransactionBuilder`].
     ///
-    /// If its keys live on several shards it is committed on all of them or on none: that takes two
-    /// round trips through logs instead of one. A conflict is an error here; `transaction()` returns a
-    /// conflict as an outcome.
+    /// A write that spans shards commits atomically, which takes two rounds of log replication
+    /// instead of one. Conflicts are returned as errors; `transaction()` returns them as outcomes.
     pub async fn write(&self, command: impl Into<Transact>) -> Result<Commit, WriteError> {
         let transact: Transact = command.into();
         let home = self.home(&transact)?;
         self.write_at(home, transact).await
     }
 
-    /// Writes as [`Self::write`] on a known shard: for commands that name no key.
+    /// Like [`Self::write`] on a given shard, for commands without keys.
     pub(crate) async fn write_to(
         &self,
         shard: ShardId,
@@ -107,7 +106,7 @@ impl Client {
             Home::One(shard) => self.propose(shard, &Command::Transact(transact)).await?,
             Home::Many { coordinator: shard } => {
                 let across =
-                    |request| Request::Across { shard, request, transact: transact.clone() };
+                    |request| Request::CrossShard { shard, request, transact: transact.clone() };
                 self.propose_as(shard, across).await?
             }
         };
@@ -123,8 +122,8 @@ impl Client {
         }
     }
 
-    /// Returns the shard that decides a transaction. Across shards the coordinator is a shard that the
-    /// transaction writes to: that one writes a log entry less.
+    /// Returns the shard that decides a transaction. A cross-shard transaction is coordinated by a
+    /// shard that it writes to, which saves one log entry.
     fn home(&self, transact: &Transact) -> Result<Home, Invalid> {
         let is_empty = transact.reads.is_empty() && transact.operations().next().is_none();
         ensure!(!is_empty, EmptySnafu);

@@ -1,4 +1,4 @@
-//! Tells the linker that Node.js brings the functions of its interface.
+//! Configures the linker for the API symbols that Node.js provides.
 
 fn main() {
     napi_build::setup();

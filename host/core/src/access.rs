@@ -1,12 +1,13 @@
-//! Who may do what: permissions, roles that hold them, and the keys of clients that hold roles.
+//! Role-based access control (RBAC): permissions, roles and principals.
 //!
 //! ```text
 //! client's key  ->  principal `till`, roles `sales`, `catalog`  ->  call:shop:sell, read:catalog/*
 //! ```
 //!
-//! The [`AccessList`] is the value of one key of the system group, as the placement map is, so every node has a copy.
-//! Promises that a key which the list does not name has no permission, and that nobody changes their own. Leaves out
-//! which permission a request needs (`authorize.rs`), and where it is checked (`aspen-node`).
+//! Like the placement map, the [`AccessList`] is stored under one key in the system group, so every
+//! node has a copy. Guarantees that unlisted keys have no permissions, and that principals cannot
+//! change their own. Out of scope: the permissions that requests need (`authorize.rs`) and
+//! enforcement (`aspen-node`).
 
 mod audit;
 mod grant;

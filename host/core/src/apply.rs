@@ -1,14 +1,14 @@
 //! [`apply()`]: the one function that changes a shard's state.
 //!
-//! Promises that its result depends on the state and the entry alone, that an entry writes all or nothing,
-//! that a request is applied once, and that one code path sets versions and revisions (`apply/writer.rs`).
-//! An `Err` is a failure of this machine: the state may be half changed, so the caller must drop the batch
-//! and stop the replica.
+//! Guarantees that the result depends only on the state and the entry, that entries are atomic,
+//! that a request is applied once, and that a single code path sets versions and revisions
+//! (`apply/writer.rs`). An `Err` is a local failure: the state may be partially updated, so the
+//! caller must drop the batch and stop the replica.
 //!
 //! ```text
-//! entry -> entry time -> what is due expires -> session window -> command -> digest -> outcome
-//!                        |  after a gap without service leases get time first
-//!                                               |  repeat: the kept outcome, nothing else happens
+//! entry -> entry time -> expiry -> session window -> command -> digest -> outcome
+//!                        |         |  a duplicate only returns the cached outcome
+//!                        |  after an outage, leases are extended first
 //! ```
 
 mod context;
@@ -34,8 +34,8 @@ use crate::apply::components::Deploy;
 use crate::apply::effect::Effect;
 use crate::apply::expiry::expire_leases;
 use crate::apply::writer::Writer;
+use crate::bug::{Bug, is_injected};
 use crate::codec::encode;
-use crate::defect::{Defect, is_planted};
 use crate::function::Functions;
 use crate::ids::{Owner, ProfileId, ShardId};
 use crate::placement::ShardRouter;
@@ -64,8 +64,8 @@ pub fn apply<S: State>(
     let before = header.clock;
     header.clock = header.clock.max(entry.stamp).max(entry.command.follows().unwrap_or_default());
     #[cfg(madsim)]
-    if is_planted(Defect::LocalClockExpiry) {
-        header.clock = crate::defect::local_clock();
+    if is_injected(Bug::LocalClockExpiry) {
+        header.clock = crate::bug::local_clock();
     }
     state.set_header(header);
     let resident = state.resident_mut();
@@ -89,7 +89,7 @@ pub fn apply<S: State>(
     let context = Context { shard, router, time, seed, caller, owner, profile };
     let is_new = known == RequestStatus::New;
     let effect = match known {
-        RequestStatus::Repeat(_) if is_planted(Defect::ForgetSessions) => {
+        RequestStatus::Repeat(_) if is_injected(Bug::ForgetSessions) => {
             run(state, functions, &context, entry)?
         }
         RequestStatus::Repeat(outcome) => {
@@ -105,8 +105,8 @@ pub fn apply<S: State>(
     };
     let is_final = match entry.command {
         Command::Prepare(_) => false,
-        // Also what would pass otherwise; but there is nothing to conclude for a session that is closed, or
-        // a request that its client has acknowledged.
+        // Record even a transient outcome, unless the session is closed or the client has
+        // acknowledged the request.
         Command::Conclude(_) => is_new,
         _ => !effect.is_transient(),
     };
@@ -138,12 +138,12 @@ fn run<S: State>(
         Command::RunSchedule(run) => schedules::run(state, functions, context, run),
         Command::Release { owner, leases } => Ok(release(state, context, *owner, *leases)?.into()),
         Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
-        // What they do is done already, or done by their replica.
+        // Their work is already done, or is handled by the replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
         Command::Prepare(prepare) => prepare::prepare(state, context, prepare),
         Command::Decide(decide) => decide::decide(state, context, decide),
         Command::Finish(finish) => decide::finish(state, context, finish),
-        // All that it does is to be kept.
+        // Its only effect is to record the outcome.
         Command::Conclude(outcome) => Ok(Outcome::clone(outcome).into()),
         Command::Forget(txns) => Ok(decide::forget(state, txns)),
         Command::Point { name, component, source } => {
@@ -166,8 +166,8 @@ fn run<S: State>(
     }
 }
 
-/// Checks `reads` against a state at its present revision and returns the conflicts, as a
-/// transaction with these reads would. Refuses a read set that breaks a limit.
+/// Validates `reads` at the current revision and returns the conflicts, as a transaction would.
+/// Rejects a read set that exceeds a limit.
 pub fn check_reads(
     view: &dyn View,
     resident: &Resident,
@@ -180,10 +180,10 @@ pub fn check_reads(
     reads::check(view, resident, header.revision, reads, true)
 }
 
-/// Returns a failure of this machine if its program does not know the profile.
+/// Returns a local failure if this binary does not support the profile.
 fn check_runs(functions: &dyn Functions, profile: ProfileId) -> Result<(), HostError> {
     let what =
-        || format!("the shard's functions run with {profile}, which this program does not know");
+        || format!("the shard's functions run with {profile}, which this binary does not know");
     match functions.runs(profile) {
         true => Ok(()),
         false => Err(HostError::new("applying", what() + ": install a newer version of Aspen")),

@@ -1,7 +1,7 @@
-//! The requests that the audit log keeps, in words: changes of rights, names, schedules, members and limits.
+//! Describes audited requests: changes to permissions, aliases, schedules, membership and limits.
 //!
-//! Promises the same words for a change on every shard, and no value or argument in them. Leaves out writes of keys: the
-//! change log has their callers.
+//! Guarantees that a change has the same description on every shard, with no values or arguments in
+//! it. Out of scope: key writes, whose callers are in the change log.
 
 use crate::access::AuditKind;
 use crate::codec::encode;
@@ -10,7 +10,7 @@ use crate::placement::PlacementChange;
 use crate::protocol::{Command, Request, Upload};
 use crate::state::{NewSchedule, QuotaLimit, Retention};
 
-/// Returns the change of the cluster that a request asks for, if it asks for one.
+/// Describes the cluster change that a request makes, if any.
 pub fn change_of(request: &Request) -> Option<(AuditKind, String)> {
     let kind = match request {
         Request::Write {
@@ -23,7 +23,7 @@ pub fn change_of(request: &Request) -> Option<(AuditKind, String)> {
     Some((kind, of_request(request)?))
 }
 
-/// Returns 16 hex digits that stand for bytes which an event leaves out: events about other bytes differ.
+/// Returns a 16-digit hex hash of bytes omitted from an event, to keep different events distinct.
 pub fn fingerprint(bytes: &[u8]) -> String {
     format!("{:.16}", ComponentHash::of(bytes).to_string())
 }
@@ -82,7 +82,7 @@ fn of_command(command: &Command) -> Option<String> {
         Command::SetQuota { prefix, limit: None } => format!("quota {prefix} removed"),
         Command::OpenSession | Command::Transact(_) | Command::Call(_) => return None,
         Command::UploadPart(_) => return None,
-        // No client may ask for these: see `Command::is_for_clients`.
+        // Clients cannot send these; see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,

@@ -20,7 +20,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         return Ok(());
     }
     match request {
-        // Every client needs the addresses and its own session. `redact` filters the other responses.
+        // Every client needs the addresses and its own session. `redact` filters the rest.
         Request::Cluster | Request::Access | Request::Note { .. } | Request::Lease { .. } => Ok(()),
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
@@ -30,7 +30,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         | Request::Changes(ChangesRequest { shard: ShardId::SYSTEM, .. }) => {
             grant.must(Permission::Admin)
         }
-        // Whoever knows the id has opened the view: ids are random.
+        // Ids are random, so only the client that opened the view knows its id.
         Request::CloseView { .. } => Ok(()),
         Request::Status
         | Request::Disk
@@ -53,10 +53,10 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         }
         Request::Verify { .. } | Request::Verified { .. } => grant.must(Permission::Admin),
         Request::Write { command, .. } => write(grant, command),
-        Request::Across { transact: it, .. } => transact(grant, it),
-        Request::CallAcross { call, .. } => run(grant, RunMode::Call, call),
+        Request::CrossShard { transact: it, .. } => transact(grant, it),
+        Request::CrossShardCall { call, .. } => run(grant, RunMode::Call, call),
         Request::Query(query) if !query.dry_run => run(grant, RunMode::Query, &query.call),
-        Request::Query(query) | Request::QueryPast { query, .. } => {
+        Request::Query(query) | Request::QueryHistorical { query, .. } => {
             run(grant, RunMode::DryRun, &query.call)
         }
         Request::Get { keys, reads: depends, .. } => {
@@ -67,13 +67,13 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
             grant.read_range(&scan.range)?;
             reads(grant, &scan.reads)
         }
-        Request::OpenView { range, .. } | Request::OpenPast { range, .. } => {
+        Request::OpenView { range, .. } | Request::OpenHistorical { range, .. } => {
             grant.read_range(range)
         }
         Request::Passed { range, .. } => grant.read_range(range),
         Request::Changes(changes) => grant.read_range(&changes.range),
-        // The answer has the results of others' calls.
-        Request::Rehearse { .. } => grant.read_range(&KeyRange::all()),
+        // The response contains the results of other clients' calls.
+        Request::ReplayCall { .. } => grant.read_range(&KeyRange::all()),
         Request::Describe { component } => grant.describe(component),
         Request::History { name } => grant.describe(&ComponentRef::Name(name.clone())),
         Request::Notes { of, .. } => match of.as_ref().and_then(ComponentRef::name) {
@@ -108,7 +108,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         | Command::SetQuota { .. }
         | Command::Unpause
         | Command::Release { .. } => grant.must(Permission::Admin),
-        // No client may ask for these: see `Command::is_for_clients`.
+        // Clients cannot send these; see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.must(Permission::Admin)
         }
@@ -133,7 +133,7 @@ fn run(grant: &Grant, mode: RunMode, call: &Call) -> Result<(), Permission> {
     reads(grant, &call.reads)
 }
 
-/// An expectation tells whether it holds, and so by and by the value: it is a read.
+/// An expectation counts as a read, because repeated comparisons reveal the value.
 fn reads(grant: &Grant, reads: &[Read]) -> Result<(), Permission> {
     reads.iter().try_for_each(|read| match read {
         Read::Key { key, .. } => grant.read(key),

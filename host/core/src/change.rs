@@ -6,10 +6,10 @@
 //! 41        08:00:09  the end of a lease         b: 7 -> -
 //! ```
 //!
-//! Promises that each revision of a shard has one [`ChangeSet`], made by `apply` together with the writes, so
-//! that replicas agree; and that a change set leads from the state before to the state after, and back. The
-//! two exceptions are bounds: see [`Image::value`] and [`Changes`]. Leaves out how long change sets are kept
-//! (`state/change_log.rs`) and where (`aspen-store`).
+//! Guarantees one [`ChangeSet`] per revision, created by `apply` together with the writes so that
+//! replicas agree. A change set is enough to redo or undo its revision, subject to two size limits;
+//! see [`Image::value`] and [`Changes`]. Out of scope: retention (`state/change_log.rs`) and
+//! storage (`aspen-store`).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,32 +25,32 @@ use crate::view::Record;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSet {
     pub shard: ShardId,
-    /// The revision that the changes made.
+    /// The revision that the changes created.
     pub revision: Revision,
-    /// The commit time: entry time. A transaction across shards has one on all of them, that of its decision, so
-    /// these times may fall from one revision to the next. The times of one key do not.
+    /// The commit time, in entry time. A cross-shard transaction uses its decision time on every
+    /// shard, so timestamps may decrease between revisions. They never decrease for a single key.
     pub time: Timestamp,
     pub cause: Cause,
-    /// The writes, in their order. A key that was written twice is there twice.
+    /// The writes, in order. A key that was written twice appears twice.
     pub changes: Vec<Change>,
 }
 
-/// The change of one key.
+/// A change to one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     pub key: Key,
-    /// The record before; `None`: the key did not exist.
+    /// The previous record, or `None` if the key did not exist.
     pub before: Option<Image>,
-    /// The record after; `None`: the key was removed.
+    /// The new record, or `None` if the key was deleted.
     pub after: Option<Image>,
 }
 
-/// A record as a change tells it.
+/// A before or after image of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// The value. `None` after a change: the change renewed or removed the time to live, and the value stayed.
-    /// `None` before a change: the values before were larger than [`VALUES_BEFORE_BYTES_MAX`] together. `None`
-    /// too if the reader asked for no values.
+    /// The value. In an after image, `None` means that only the TTL was renewed or removed. In a
+    /// before image, it means that the previous values together exceeded
+    /// [`VALUES_BEFORE_BYTES_MAX`]. Also `None` if the reader requested keys only.
     pub value: Option<Value>,
     pub version: Version,
     pub create_revision: Revision,
@@ -61,34 +61,33 @@ pub struct Image {
 /// The cause of a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
-    /// A transaction of a client on this shard, or a single write.
+    /// A client's single-shard transaction or write.
     Transaction { caller: Caller },
-    /// A call of a function.
-    /// Its arguments are not kept, for they have more than
+    /// A function call whose arguments were not retained because they exceed
     /// [`crate::limits::CALL_ARGUMENTS_KEPT_MAX`] bytes.
     Call { caller: Caller, component: ComponentHash, function: String },
-    /// A call that the shard made by itself.
+    /// A scheduled call.
     Schedule { name: Name, component: ComponentHash, function: String },
-    /// The end of leases and of times to live.
+    /// Lease or TTL expiry.
     Expiry,
-    /// A transaction, or a call, across shards: the change sets of all its shards name it.
-    Across { txn: TxnId },
-    /// A call of a function, with all that it takes to make the call again.
+    /// A cross-shard transaction or call. Its change sets have the same id on all shards.
+    CrossShard { txn: TxnId },
+    /// A function call, with everything needed to replay it.
     CallWithArguments {
         caller: Caller,
         component: ComponentHash,
         function: String,
         key: Key,
-        /// As [`crate::val::encode_vals`] writes them.
+        /// Encoded by [`crate::val::encode_vals`].
         args: Bytes,
     },
 }
 
-/// The changes of a revision while it is written.
+/// Accumulates the changes of the revision being written.
 ///
-/// Promises bounded memory. Values before the changes are left out when they become larger than
-/// [`VALUES_BEFORE_BYTES_MAX`] together. Of changes above [`CHANGE_SET_BYTES_MAX`] nothing is kept: only the end of
-/// many full leases in one transaction is as large.
+/// Guarantees bounded memory. Previous values are omitted once they total more than
+/// [`VALUES_BEFORE_BYTES_MAX`]. A change set above [`CHANGE_SET_BYTES_MAX`] is discarded entirely;
+/// only revoking many full leases in one transaction reaches that size.
 #[derive(Debug, Default)]
 pub struct Changes {
     list: Vec<Change>,
@@ -97,12 +96,12 @@ pub struct Changes {
 }
 
 impl ChangeSet {
-    /// Returns the bytes that the change set counts for: keys, values, and an overhead for each change.
+    /// Returns the accounted size: keys, values, and a per-change overhead.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(Change::bytes).sum::<usize>() + CHANGE_OVERHEAD_BYTES
     }
 
-    /// Returns the part of the change set that is about keys of `range`, if any is.
+    /// Returns the changes within `range`, if any.
     pub fn within(&self, range: &KeyRange) -> Option<ChangeSet> {
         let is_inside = |change: &&Change| range.contains(change.key.as_bytes());
         let changes: Vec<Change> = self.changes.iter().filter(is_inside).cloned().collect();
@@ -145,10 +144,10 @@ impl From<&Record> for Image {
 }
 
 impl Changes {
-    /// Adds the change of a key.
+    /// Records a change to a key.
     pub fn add(&mut self, key: &Key, before: Option<&Record>, after: Option<Image>) {
         let before = before.map(Image::from);
-        let had_room = self.bytes_before <= VALUES_BEFORE_BYTES_MAX;
+        let had_capacity = self.bytes_before <= VALUES_BEFORE_BYTES_MAX;
         self.bytes_before += before.as_ref().map_or(0, Image::bytes);
         let after_bytes = after.as_ref().map_or(0, Image::bytes);
         self.bytes += key.as_bytes().len() + after_bytes + CHANGE_OVERHEAD_BYTES;
@@ -156,14 +155,16 @@ impl Changes {
             self.list = vec![];
             return;
         }
-        // Most commits have one or two changes, and stay in memory until a flush. `push` would take room for four.
+        // Most commits have one or two changes and stay in memory until a flush. `push` would
+        // allocate space for four.
         if self.list.len() < 2 {
             self.list.reserve_exact(1);
         }
         self.list.push(Change { key: key.clone(), before, after });
         if self.bytes_before > VALUES_BEFORE_BYTES_MAX {
-            // Those before the last one are without values already, unless it is the first too much.
-            let without = if had_room { 0 } else { self.list.len() - 1 };
+            // Earlier changes are already stripped, unless this one is the first to exceed the
+            // limit.
+            let without = if had_capacity { 0 } else { self.list.len() - 1 };
             let images =
                 self.list[without..].iter_mut().filter_map(|change| change.before.as_mut());
             images.for_each(|image| image.value = None);

@@ -37,9 +37,9 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
         | Request::Write { command: Command::Upload(_) | Command::FinishUpload { .. }, .. } => {
             HEAVY_UNITS
         }
-        Request::OpenPast { .. } | Request::QueryPast { .. } | Request::Rehearse { .. } => {
-            SEARCH_UNITS
-        }
+        Request::OpenHistorical { .. }
+        | Request::QueryHistorical { .. }
+        | Request::ReplayCall { .. } => SEARCH_UNITS,
         Request::Describe { .. } | Request::Components | Request::Schedules { .. } => SEARCH_UNITS,
         Request::Write { command, .. } if command.deploys() => SEARCH_UNITS,
         _ if reads.iter().any(|read| matches!(read, Read::Range { .. })) => SEARCH_UNITS,
@@ -48,12 +48,14 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
     1 + bytes as u64 / UNIT_BYTES + (reads.len() + operations) as u64 / UNIT_ITEMS + surcharge
 }
 
-/// Returns the further units of a response of `bytes` encoded bytes.
+/// Returns the additional units for a response of `bytes` encoded bytes.
 pub fn after(response: &Response, bytes: usize) -> u64 {
     let work = match response {
         Response::Outcome(encoded) => decode(encoded).map_or(0, |outcome| of_outcome(&outcome)),
         Response::Query(reply) => of_outcome(&reply.outcome),
-        Response::Rehearsed(both) => of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome),
+        Response::ReplayedCall(both) => {
+            of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome)
+        }
         Response::Page(page) => page.items.len() as u64 / UNIT_ITEMS,
         // A watcher that is woken has skipped others' revisions at no cost to the node.
         Response::Changes(page) if page.more => {
@@ -64,7 +66,7 @@ pub fn after(response: &Response, bytes: usize) -> u64 {
     work + bytes as u64 / UNIT_BYTES
 }
 
-/// Returns the units of the fuel, the writes of a function, and the keys of revoked leases.
+/// Returns the units for fuel, function writes, and the keys of revoked leases.
 pub fn of_outcome(outcome: &Outcome) -> u64 {
     let revoked = |result: &OperationResult| match result {
         OperationResult::Revoked { keys } => *keys,

@@ -1,9 +1,9 @@
-//! The digest: a chained hash over everything that a shard applied. Replicas that differ have different ones.
+//! The digest: a chained hash of everything a shard has applied, used to detect divergence.
 //!
-//! Promises that two replicas with equal digests at an index computed the same outcomes, write sets and
-//! fuel for every entry up to that index, but for a collision of 2^-64.
-//! Hash: SeaHash with the previous digest as seed (fast, portable; not against an adversary, who would have
-//! to be a replica). Every part is hashed with its length, so parts cannot run together.
+//! Guarantees that replicas with equal digests at an index computed the same outcomes, write sets
+//! and fuel for every entry up to it, barring a collision (probability 2^-64). Uses SeaHash seeded
+//! with the previous digest. It is fast and portable but not cryptographic; an attacker would have
+//! to be a replica. Each part is hashed with its length, so boundaries are unambiguous.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -36,7 +36,7 @@ impl fmt::Display for Digest {
 pub struct DigestBuilder(seahash::SeaHasher);
 
 impl DigestBuilder {
-    /// Begins with the digest of the entry before.
+    /// Starts from the previous entry's digest.
     pub fn after(previous: Digest) -> Self {
         Self(seahash::SeaHasher::with_seeds(
             previous.0,
@@ -82,7 +82,7 @@ mod tests {
         assert_ne!(of(&[b"", b"a"]), of(&[b"a", b""]));
     }
 
-    /// A change here would tell every replica of a running cluster that the others diverged.
+    /// A change here would make the replicas of a running cluster report divergence.
     #[test]
     fn chain_is_pinned() {
         let first = DigestBuilder::after(Digest::default()).bytes(b"aspen").number(7).finish();

@@ -1,17 +1,17 @@
-//! The text of an error with its causes.
+//! Formats an error with its causes.
 //!
-//! A program whose `main` returns an error prints the error's `Debug`, and so does `unwrap`. For the errors
-//! that applications see this is the text for people. Promises each cause once, in one line.
+//! Both `unwrap` and returning an error from `main` print its `Debug` output, so public errors make
+//! that human-readable. Guarantees a single line with each cause listed once.
 
 use std::error::Error;
 
-/// Returns the text of an error with its causes, as `cannot reach the cluster: access denied`.
+/// Formats an error with its causes, such as `cannot reach the cluster: access denied`.
 pub fn text_of(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
         let more = error.to_string();
-        // Many errors name their cause themselves.
+        // Many error messages already include their cause.
         if !text.contains(&more) {
             text = format!("{text}: {more}");
         }
@@ -20,7 +20,7 @@ pub fn text_of(error: &dyn Error) -> String {
     text
 }
 
-/// Lets the `Debug` of errors print their text.
+/// Implements `Debug` for errors by printing their message.
 #[macro_export]
 macro_rules! debug_is_text {
     ($($error:ty),+) => { $(

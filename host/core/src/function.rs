@@ -1,6 +1,6 @@
-//! Functions: their types, calls of them, the trait that runs them, and figures of their calls.
+//! Functions: types, calls, the runtime trait, and call metrics.
 //!
-//! Leaves out how a function runs (`aspen-functions`) and how a call is applied (`apply/call.rs`).
+//! Out of scope: running functions (`aspen-functions`) and applying calls (`apply/call.rs`).
 
 mod signature;
 mod call;

@@ -1,7 +1,7 @@
-//! The ids: numbers, names and hashes, each with a type of its own.
+//! Identifiers: distinct types for numbers, names and hashes.
 //!
-//! Promises that ids are small and ordered, and that each has one text form. Leaves out the things that
-//! they name.
+//! Guarantees that ids are small and ordered, and that each has one text format. Out of scope: the
+//! objects that they identify.
 
 mod hex;
 mod number;

@@ -1,8 +1,8 @@
-//! Keys, values and key ranges: bytes within their limits.
+//! Keys, values and key ranges: size-limited byte strings.
 //!
-//! Promises that every [`Key`] and [`Value`] in the program is within its limit, because none can be made
-//! otherwise: no other code checks again. Order of keys is order of bytes.
-//! Leaves out the meaning of the bytes; `key/escape.rs` reads the text that a key prints.
+//! Guarantees by construction that every [`Key`] and [`Value`] is within its limit, so no other
+//! code needs to check. Keys sort bytewise. Out of scope: interpreting the bytes. `key/escape.rs`
+//! parses printed keys.
 
 mod escape;
 mod pattern;
@@ -21,17 +21,17 @@ use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use escape::{EscapeError, escape, read_escape, unescape};
 pub use pattern::{Pattern, PatternError};
 
-/// A key: 1 to 1,024 bytes of any value.
+/// A key: 1 to 1,024 arbitrary bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "Bytes")]
 pub struct Key {
-    /// The first 16 bytes as big-endian numbers, filled with zeros. They decide most comparisons, so a search in a map
-    /// reads the bytes of few keys ("abbreviated keys", PostgreSQL 9.5).
+    /// The first 16 bytes as zero-padded big-endian integers. They resolve most comparisons, so map
+    /// lookups rarely read full keys ("abbreviated keys", PostgreSQL 9.5).
     head: [u64; 2],
     bytes: Bytes,
 }
 
-/// The error for bytes of a length that no [`Key`] has.
+/// The error for an invalid [`Key`] length.
 #[derive(Clone, Snafu, PartialEq, Eq)]
 #[snafu(display("key is {bytes} bytes, allowed are 1 to {KEY_BYTES_MAX}"))]
 pub struct KeyError {
@@ -51,7 +51,7 @@ impl Key {
         Ok(Self { head: [(head >> 64) as u64, head as u64], bytes })
     }
 
-    /// Returns the first key in order.
+    /// Returns the smallest key.
     pub fn first() -> Key {
         Key { head: [0; 2], bytes: Bytes::from_static(&[0]) }
     }
@@ -78,7 +78,7 @@ impl Hash for Key {
     }
 }
 
-/// So that a key of an answer can be asked for again.
+/// Allows a key from a response to be passed to another request.
 impl AsRef<[u8]> for Key {
     fn as_ref(&self) -> &[u8] {
         self.as_bytes()
@@ -123,7 +123,7 @@ impl fmt::Debug for Key {
 #[serde(try_from = "Bytes")]
 pub struct Value(Bytes);
 
-/// The error for bytes of a length that no [`Value`] has.
+/// The error for an invalid [`Value`] length.
 #[derive(Clone, Snafu, PartialEq, Eq)]
 #[snafu(display("value is {bytes} bytes, limit is {VALUE_BYTES_MAX}"))]
 pub struct ValueError {
@@ -205,12 +205,12 @@ impl KeyRange {
         Self { start, end }
     }
 
-    /// True if `key` lies inside.
+    /// True if the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= &self.start[..] && self.end.as_ref().is_none_or(|end| key < &end[..])
     }
 
-    /// True if no key can lie inside: `start` is not before `end`.
+    /// True if the range is empty, that is, `start` is not before `end`.
     pub fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| self.start >= *end)
     }
@@ -229,8 +229,8 @@ impl KeyRange {
         }
     }
 
-    /// Returns the part of the range up to `last`, with `last`, in the direction of a scan. A scan that
-    /// ended at `last` has read this part and no more.
+    /// Returns the range up to and including `last`, in scan direction. This is exactly what a scan
+    /// that stopped at `last` has read.
     pub fn up_to(&self, last: &Key, reverse: bool) -> Self {
         let Self { start, end } = self.clone();
         if reverse {
@@ -247,7 +247,7 @@ impl KeyRange {
     }
 }
 
-/// From the first key to before the second.
+/// The start is inclusive and the end is exclusive.
 impl<K: AsRef<[u8]>> From<Range<K>> for KeyRange {
     fn from(range: Range<K>) -> Self {
         let end = Bytes::copy_from_slice(range.end.as_ref());

@@ -1,87 +1,92 @@
-//! The words and the rules of Aspen: everything that replicas must agree on, and nothing else.
+//! Aspen's core types and state machine: everything that replicas must agree on.
 //!
-//! Promises that the same state and the same entry give the same outcome, writes and digest on every
-//! machine: this crate uses no clock, randomness, thread, float or hash-map order. Time and chance
-//! arrive inside of the log entry.
+//! Guarantees that the same state and entry produce the same outcome, writes and digest on every
+//! machine. The crate does not depend on clocks, randomness, threads, floats or hash map order. The
+//! timestamp and the random seed come from the log entry.
 //!
-//! Leaves out all I/O: storage is behind [`view::View`] and [`state::State`], functions are behind
-//! [`function::Functions`]. Start to read at [`apply::apply()`].
+//! Out of scope: all I/O. Storage is behind [`view::View`] and [`state::State`], and functions are
+//! behind [`function::Functions`]. Start reading at [`apply::apply()`].
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
+//! Modules in dependency order; each may import only earlier ones:
 //! - `limits`: the bounds of the state machine
-//! - `error_text`: the text of an error with its causes
-//! - `key`: keys, values, ranges of keys, and patterns of keys and names
-//! - `ids`: numbers, names and hashes, each with a type of its own
-//! - `val`: typed values of functions
-//! - `codec`, `digest`: bytes of messages; the chained hash over everything applied
-//! - `defect`: mistakes that the simulation plants
-//! - `access`: who may do what: permissions, roles and principals
-//! - `placement`: the shard of a key, and the nodes of a shard
-//! - `refusal`: the reasons for which a command is not tried
-//! - `view`: records, components and aliases at one revision, to read
+//! - `error_text`: formatting errors with their causes
+//! - `key`: keys, values, key ranges and patterns
+//! - `ids`: distinct types for numbers, names and hashes
+//! - `val`: typed function arguments and results
+//! - `codec`, `digest`: message encoding; the chained hash of everything applied
+//! - `bug`: bugs that the simulator injects
+//! - `access`: permissions, roles and principals
+//! - `placement`: mapping keys to shards and shards to nodes
+//! - `refusal`: reasons for rejecting a command
+//! - `view`: read access to records, components and aliases at one revision
 //! - `change`: what a revision changed, and why
-//! - `transaction`: read sets, operations, and the forms in which users write
-//! - `function`: calls, the trait that runs them, types of functions, figures of calls
-//! - `two_phase`: the steps, decisions and locks of transactions across shards
-//! - `state`: the state of a shard, with its parts in memory
-//! - `protocol`: commands and outcomes of the log, requests and responses of the network
+//! - `transaction`: read sets, operations and write commands
+//! - `function`: calls, the runtime trait, signatures and call metrics
+//! - `two_phase`: the steps, decisions and locks of cross-shard transactions
+//! - `state`: a shard's state, including its in-memory parts
+//! - `protocol`: log commands and outcomes; network requests and responses
 //! - `authorize`: the permissions that a request needs
 //! - `redact`: the filter for responses and errors
 //! - `cost`: the budget units of a request
 //! - `audited`: the requests that the audit log keeps
 //! - `apply`: the one function that changes a state; queries
-//! - `across`: the state machines that drive a transaction across shards
+//! - `cross_shard`: the state machines that drive cross-shard transactions
 //!
 //! # Glossary
-//! **Data.** **Key**, **value**; **record** (a value with its numbers): **version** (writes to the key
-//! since it was created: 1, 2, ...; 0 = absent), **create revision**, **mod revision**; **revision** (a
-//! shard's counter of commits, strictly rising); **tombstone** (the memory of a removed key); **lease**
-//! (its keys are removed when its time is over); **view** (a read at one revision).
+//! **Data.** **Key**, **value**; **record** (a value with its metadata): **version** (writes to the
+//! key since it was created: 1, 2, ...; 0 = absent), **create revision**, **mod revision**;
+//! **revision** (a shard's strictly increasing commit counter); **tombstone** (a marker for a
+//! deleted key); **lease** (its keys are deleted when it expires); **view** (a read at one
+//! revision).
 //!
-//! **Changes.** **Change set** (all changes of one revision, with the records before and the cause), **change log**
-//! (the latest change sets of a shard), **retention** (the bounds of the change log), **horizon** (the revision up to
-//! which something is forgotten), **watch** (a stream of change sets).
+//! **Changes.** **Change set** (all changes in one revision, with the previous records and the
+//! cause), **change log** (a shard's recent change sets), **retention** (the change log's limits),
+//! **horizon** (the revision up to which history has been discarded), **watch** (a stream of change
+//! sets).
 //!
-//! **Shards.** **Shard** (a part of the key space: one Raft group), **replica** (one copy of a shard),
-//! **leader**, **term**, **node**, **peer** (another node), **placement map** (the nodes of the cluster
-//! and of each shard's replicas), **system group** (the Raft group that holds the map), **epoch** (the
-//! version of the map).
+//! **Shards.** **Shard** (a partition of the key space; one Raft group), **replica** (one copy of a
+//! shard), **leader**, **term**, **node**, **peer** (another node), **placement map** (the
+//! cluster's nodes and each shard's replicas), **system group** (the Raft group that stores the
+//! map), **epoch** (the map's version).
 //!
-//! **Log.** **Entry** (one element of a shard's log), **command** (the effect of an entry), **outcome**
-//! (the result of an entry), **refusal** (the outcome of a command that is not tried), **entry time**
-//! (the highest stamp so far), **snapshot** (Raft's only), **memtable** (the changes of some batches of
-//! entries, in memory), **immutable memtable** (a full one that waits for its flush), **flush** (writing
-//! memtables to the file), **pack** (entries that share one index of the log), **journal** (the file that
-//! has the latest entries before the log's database has them), **digest** (chained hash of everything applied), **state hash** (over
-//! everything stored), **verification** (the comparison of state hashes of all replicas). An entry is
-//! committed and applied; a transaction commits or aborts; a command is proposed.
+//! **Log.** **Entry** (one element of a shard's log), **command** (the operation in an entry),
+//! **outcome** (the result of an entry), **refusal** (the outcome of a rejected command), **entry
+//! time** (the highest timestamp so far), **snapshot** (here, a Raft snapshot), **memtable**
+//! (recent changes buffered in memory), **immutable memtable** (a full one waiting to be flushed),
+//! **flush** (writing memtables to disk), **batch** (entries that share one log index), **journal**
+//! (the file that holds recent entries until they reach the log database), **digest** (a chained
+//! hash of everything applied), **state hash** (a hash of everything stored), **verification**
+//! (comparing all replicas' state hashes). An entry is committed and applied; a transaction commits
+//! or aborts; a command is proposed.
 //!
-//! **Requests.** **Session**, **request id** (makes a repeat harmless), **caller** (the client that sent
-//! a request), **consistency** (the bound on the age of an answer).
+//! **Requests.** **Session**, **request id** (makes retries idempotent), **caller** (the client
+//! that sent a request), **consistency** (the staleness bound of a read).
 //!
-//! **Access.** **Permission** (a thing that a client may do), **role** (a name for permissions), **principal** (a client's
-//! key with a name and roles), **access list** (the roles and principals of a cluster), **grant** (the permissions of one
-//! client), **reach** (the keys that the functions of a name may touch), **budget** (the work that a principal may ask for
-//! in a second), **quota** (the keys and bytes that may be stored under a prefix), **publisher** (a principal that may
-//! sign components), **tenant** (a principal without `admin`), **owner** (the holder of a shared
-//! resource), **share** (the part of a resource that one tenant may hold), **audit log** (changes of the cluster and refusals, with their authors).
+//! **Access.** **Permission** (an action that a client may perform), **role** (a named set of
+//! permissions), **principal** (a client key with a name and roles), **access list** (a cluster's
+//! roles and principals), **grant** (one client's permissions), **key scope** (the keys that an
+//! alias's functions may access), **budget** (a principal's limit on work per second), **quota** (a
+//! limit on the keys and bytes under a prefix), **publisher** (a principal that may sign
+//! components), **tenant** (a principal without `admin`), **owner** (the holder of a shared
+//! resource), **share** (the part of a resource that one tenant may hold), **audit log** (cluster
+//! changes and denials, with who requested them).
 //!
 //! **Transactions.** **Transaction**, **read set**, **write set**, **operation** (one step of a
-//! transaction), **expectation** (the claim of a read that must still hold), **conflict** (a read that does
-//! not hold).
+//! transaction), **expectation** (a condition on a read that must still hold), **conflict** (a
+//! failed expectation).
 //!
-//! **Transactions across shards.** **Coordinator** (the shard that decides), **participant** (another
-//! shard of the transaction), **attempt** (one try), **prepare** (checks, locks and votes on one shard),
-//! **prepare id** (the number of a prepare on its shard), **vote**, **decide**, **finish**,
+//! **Cross-shard transactions.** **Coordinator** (the shard that decides), **participant** (any
+//! other shard involved), **attempt** (one try), **prepare** (validates, locks and votes on one
+//! shard), **prepare id** (a prepare's number on its shard), **vote**, **decide**, **finish**,
 //! **lock**.
 //!
-//! **Functions.** **Component** (an uploaded WebAssembly program; **large**: above 2 MiB), **part** (of
-//! the upload of a large one), **alias** (a name that points to a component), **canary** (a second
-//! component that gets a share of an alias's calls), **function** (an export of a component), **call**,
-//! **query** (a call that changes nothing), **schedule** (a call that the shard makes later), **fuel**
-//! (the unit of a guest's work), **profile** (the settings with which functions run), **guest** (the
-//! code of a component), **host** (Aspen).
-//! A **name** is the text, an alias is the thing that has it; `RemoveName` and `TooManyNames` are about aliases.
+//! **Functions.** **Component** (an uploaded WebAssembly program; **large** if above 2 MiB),
+//! **part** (a chunk of a large upload), **alias** (a name that points to a component), **canary**
+//! (a second component that gets a share of an alias's calls), **function** (a component export),
+//! **call**, **query** (a read-only call), **schedule** (a call that the shard runs later),
+//! **fuel** (the unit of guest work), **profile** (the execution settings for functions), **guest**
+//! (a component's code), **host** (Aspen). A **name** is the string that identifies an alias;
+//! `RemoveName` and `TooManyNames` refer to aliases.
 
 pub mod limits;
 pub mod error_text;
@@ -90,7 +95,7 @@ pub mod ids;
 pub mod val;
 pub mod codec;
 pub mod digest;
-pub mod defect;
+pub mod bug;
 pub mod access;
 pub mod placement;
 pub mod refusal;
@@ -106,4 +111,4 @@ pub mod redact;
 pub mod cost;
 pub mod audited;
 pub mod apply;
-pub mod across;
+pub mod cross_shard;

@@ -1,7 +1,7 @@
-//! Placement: the shard of a key, and the nodes of a shard.
+//! Placement: mapping keys to shards and shards to nodes.
 //!
-//! [`ShardRouter`] maps a key to its shard, for ever. [`Placement`] maps a shard to its replicas, and
-//! changes as nodes come and go.
+//! [`ShardRouter`] maps keys to shards and never changes. [`Placement`] maps shards to replicas and
+//! changes as nodes join and leave.
 
 mod router;
 mod address;

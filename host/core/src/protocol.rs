@@ -1,4 +1,4 @@
-//! The messages: commands and outcomes of the log, requests and responses of the network.
+//! Message types: log commands and outcomes, and network requests and responses.
 //!
 //! All of them go through the codec of this crate. Golden vectors in `tests/codec` pin their bytes.
 
@@ -28,7 +28,7 @@ pub use request::{
     At, ChangesFrom, ChangesRequest, Consistency, JoinProof, PROTOCOL_VERSION, Query, Request,
     ScanRequest,
 };
-pub use response::{DryRun, ErrorReply, QueryReply, Rehearsal, Response};
+pub use response::{DryRun, ErrorReply, QueryReply, ReplayedCall, Response};
 pub use scan_token::ScanToken;
 pub use timed::Timed;
 pub use token::TokenError;

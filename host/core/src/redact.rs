@@ -1,14 +1,14 @@
 //! The filter through which every response and error passes before it leaves a node.
 //!
-//! Guarantees that the host names no key that the client may not read or write, and returns no log
-//! line of a function that the client may not deploy or dry-run. A deployer sees the keys in the
-//! faults of its functions, since it could log them. A new kind of response, error or fault does
-//! not compile without a line here. Out of scope: the values that a function returns.
+//! Guarantees that the host reveals only keys that the client may read or write, and only logs of
+//! functions that it may deploy or dry-run. A deployer sees the keys in its functions' faults,
+//! since it could log them anyway. A new response, error or fault variant does not compile until it
+//! is handled here. Out of scope: function return values.
 
 use crate::access::{Grant, Permission, RunMode};
+use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::{decode, encode};
-use crate::defect::{Defect, is_planted};
 use crate::function::{CallEndKind, CallNote, FunctionStatistics, GuestFault};
 use crate::ids::{Caller, ComponentRef, Owner};
 use crate::key::{Key, KeyRange, Pattern};
@@ -16,7 +16,7 @@ use crate::protocol::{ErrorReply, NodeMetrics, Outcome, QueryReply, Request, Res
 use crate::refusal::Refusal;
 use crate::state::Schedule;
 
-/// Stands in a response for a key that its client may not know.
+/// The placeholder for a key that the client may not see.
 pub const HIDDEN: &str = "<hidden>";
 
 /// The filter for the response to one request.
@@ -40,7 +40,7 @@ impl<'a> Redactor<'a> {
         Self { grant, caller, owner, deploys, dry_runs }
     }
 
-    /// Removes from a response all that the client may not see.
+    /// Redacts everything in a response that the client may not see.
     pub fn response(&self, response: &mut Response) {
         let grant = self.grant;
         if grant.is_admin() {
@@ -77,7 +77,7 @@ impl<'a> Redactor<'a> {
                         || has(Permission::Read, &it.prefix)
                         || has(Permission::Write, &it.prefix)
                 });
-                // The cursor of a count is a key.
+                // A quota's counting cursor is a key.
                 all.iter_mut()
                     .filter_map(|it| it.cursor.as_mut())
                     .for_each(|cursor| cursor.clear());
@@ -92,7 +92,7 @@ impl<'a> Redactor<'a> {
             Response::Changes(page) if grant.read_range(&KeyRange::all()).is_err() => {
                 page.sets.iter_mut().for_each(|set| hide_arguments(&mut set.cause));
             }
-            Response::Rehearsed(both) => {
+            Response::ReplayedCall(both) => {
                 [&mut both.was, &mut both.now].into_iter().for_each(|it| self.query(it))
             }
             // The permissions of the request cover all of these.
@@ -110,10 +110,10 @@ impl<'a> Redactor<'a> {
         }
     }
 
-    /// Removes from an error all that the client may not see.
+    /// Redacts everything in an error that the client may not see.
     pub fn error(&self, error: &mut ErrorReply) {
         use ErrorReply::*;
-        if self.grant.is_admin() || is_planted(Defect::RawErrors) {
+        if self.grant.is_admin() || is_injected(Bug::RawErrors) {
             return;
         }
         match error {
@@ -153,7 +153,7 @@ impl<'a> Redactor<'a> {
         use GuestFault::*;
         match fault {
             WrongShard { key, .. } => self.key(key),
-            OutOfReach { keys } | RangeSpansShards { keys } | OtherTag { keys } => {
+            OutOfScope { keys } | RangeSpansShards { keys } | OtherTag { keys } => {
                 self.pattern(keys)
             }
             OutOfFuel | Unreachable | OutOfMemory | OutOfBounds | Arithmetic | Trap => {}
@@ -172,7 +172,7 @@ impl<'a> Redactor<'a> {
         }
     }
 
-    /// Returns false if the client may not see the note at all.
+    /// Returns false if the client may not see the call log at all.
     fn note(&self, note: &mut CallNote) -> bool {
         if deploys(self.grant, &note.named) {
             return true;

@@ -1,6 +1,6 @@
-//! [`Refusal`]: the reasons for which the state machine does not try a command.
+//! [`Refusal`]: why the state machine rejected a command without running it.
 //!
-//! A refusal is an outcome: data, replicated, part of the digest. The command wrote nothing.
+//! A refusal is an outcome, so it is replicated and part of the digest. Nothing was written.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -17,21 +17,20 @@ use crate::limits::{
     TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 
-/// The reasons for which a command is not tried.
+/// Why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The session was never opened here, or was idle too long. It is not known any more whether
-    /// its requests in flight were applied.
+    /// The session expired or was never opened here. The outcome of its in-flight requests is
+    /// unknown.
     SessionUnknown,
-    /// The request is so old that its outcome is forgotten. It is not applied again.
+    /// The request is older than the deduplication window. It is not applied again.
     SequenceForgotten,
-    /// A key of another shard.
+    /// A key belongs to another shard.
     WrongShard {
         /// The shard of that key.
         shard: ShardId,
     },
-    /// Too many reads and writes, not told apart: the answer of builds before
-    /// [`Self::TooManyReadsAndWrites`].
+    /// Too many operations in total. Superseded by [`Self::TooManyReadsAndWrites`].
     TooManyOperations { operations: u64 },
     /// Too many bytes of keys and values.
     TransactionTooLarge { bytes: u64 },
@@ -52,87 +51,85 @@ pub enum Refusal {
         /// The shard's revision.
         revision: Revision,
     },
-    /// A range was read so long ago that keys removed since are forgotten: read again.
+    /// The range read is older than the retained tombstones; repeat the read.
     RevisionTooOld {
         /// The oldest revision that can be checked.
         oldest: Revision,
     },
-    /// The lease does not exist, or is over.
+    /// The lease does not exist or has expired.
     LeaseUnknown { lease: LeaseId },
-    /// The lease has as many keys as it can.
+    /// The lease has reached its key limit.
     LeaseFull { lease: LeaseId },
-    /// The shard has as many leases as it can.
+    /// The shard has reached its lease limit.
     TooManyLeases,
-    /// A time to live of zero, or too long.
+    /// The TTL is zero or too long.
     TtlOutOfRange { ttl_ms: u64 },
     /// No component has this name or hash.
     ComponentUnknown,
     /// The component has no such function.
     FunctionUnknown,
-    /// The arguments do not fit the function.
+    /// The arguments do not match the function's signature.
     BadArguments,
     /// The encoded arguments are too long.
     ArgumentsTooLarge { bytes: u64 },
-    /// Too large a component.
+    /// The component is too large.
     ComponentTooLarge { bytes: u64 },
-    /// The shard keeps as many components as it can.
+    /// The shard has reached its component limit.
     TooManyComponents,
-    /// The shard keeps no more uploads in parts: as many are under way as its limit allows.
+    /// The shard has reached its limit on concurrent multipart uploads.
     TooManyUploads,
-    /// Parts of the upload are missing, or do not have its hash.
+    /// Parts of the upload are missing or do not match its hash.
     UploadIncomplete,
-    /// The shard has as many aliases as it can.
+    /// The shard has reached its alias limit.
     TooManyNames,
-    /// The shard has as many schedules as it can.
+    /// The shard has reached its schedule limit.
     TooManySchedules,
-    /// A schedule repeats too often, or too seldom.
+    /// The schedule's interval is too short or too long.
     IntervalOutOfRange { every_ms: u64 },
-    /// A scheduled call carries reads that must still hold.
+    /// A scheduled call has read preconditions.
     ScheduleWithReads,
-    /// A transaction across shards holds a key of the command. Nothing was done; the node tries
-    /// again as soon as that transaction is over.
+    /// A cross-shard transaction has locked one of the keys. The command had no effect; the node
+    /// retries it when that transaction finishes.
     Locked { by: TxnId },
-    /// The attempt at a transaction across shards is over, and did nothing.
+    /// The cross-shard attempt has already finished without effect.
     AttemptOver,
-    /// A function across shards ran in a component that its name does not mean any more. The node
-    /// runs it again.
+    /// A cross-shard call ran a component that its alias no longer points to. The node retries it.
     ComponentChanged,
-    /// The shard has as many transactions across shards under way as it can.
+    /// The shard has reached its limit on in-flight cross-shard transactions.
     TooManyPrepared,
     /// A transaction touches too many shards.
     TooManyShards { shards: u64 },
-    /// A transaction across shards has an operation on a lease, which lives on one shard. A time to
-    /// live is allowed.
+    /// A cross-shard transaction uses a lease, but leases are local to a shard. TTLs are allowed.
     LeaseAcrossShards,
-    /// A range read lies on several shards and does not name one.
+    /// A range read spans several shards and does not specify one.
     RangeAcrossShards,
-    /// A transaction across shards gets a key after it wrote it.
+    /// A cross-shard transaction gets a key after writing it.
     GetAfterWrite { key: Key },
     /// Too many reads and writes together.
     TooManyReadsAndWrites {
-        /// Keys and ranges read, with the gets.
+        /// Keys and ranges read, including gets.
         reads: u64,
         /// All other operations.
         writes: u64,
     },
-    /// The lease is of another shard than the command.
+    /// The lease belongs to a different shard.
     LeaseElsewhere { lease: LeaseId },
     /// The writes would store more under a prefix than its quota allows.
     OverQuota {
         prefix: Box<Pattern>,
         unit: QuotaUnit,
-        /// The limit of all shards together.
+        /// The total limit across all shards.
         limit: u64,
-        /// The part of the limit that this shard has.
+        /// This shard's share of the limit.
         share: u64,
     },
-    /// The shard has as many quotas as it can.
+    /// The shard has reached its limit on quotas.
     TooManyQuotas,
     /// The keys and values that a cross-shard call reads are too large.
     CallReadsTooLarge { bytes: u64 },
     /// Another principal granted the lease.
     LeaseOfAnother { lease: LeaseId },
-    /// The caller holds its whole share of a resource, or only the reserve is left.
+    /// The caller has exhausted its share of a resource, or only the reserve is left.
     OverShare { resource: Resource },
     /// The leases that a tenant's transaction revokes have too many keys together.
     RevokesTooMany,
@@ -140,7 +137,7 @@ pub enum Refusal {
     AuthorRevoked,
 }
 
-/// A resource of a shard of which each tenant has a share.
+/// A shard resource that is divided among tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resource {
     Leases,
@@ -179,7 +176,7 @@ pub enum QuotaUnit {
 }
 
 impl Refusal {
-    /// True if the command may be tried again with the same request: its outcome is not kept.
+    /// True if the outcome is not recorded, so the same request may be retried.
     pub fn is_transient(&self) -> bool {
         let of_session = matches!(self, Self::SessionUnknown | Self::SequenceForgotten);
         of_session
@@ -192,7 +189,11 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SessionUnknown => write!(f, "the session is unknown or expired"),
-            Self::SequenceForgotten => write!(f, "the request is too old to be told apart"),
+            Self::SequenceForgotten => write!(
+                f,
+                "request is older than the deduplication window; \
+                its outcome is unknown"
+            ),
             Self::ComponentUnknown => write!(f, "no such component"),
             Self::FunctionUnknown => write!(f, "the component has no such function"),
             Self::BadArguments => write!(f, "the arguments do not fit the function"),
@@ -208,7 +209,7 @@ impl fmt::Display for Refusal {
                 write!(f, "the shard has {all} components or {large} large ones, no more fit")
             }
             Self::TooManyUploads => {
-                write!(f, "{UPLOADS_MAX} other uploads are under way, try again")
+                write!(f, "{UPLOADS_MAX} other uploads are in progress, try again")
             }
             Self::UploadIncomplete => write!(f, "parts of the upload are missing or wrong"),
             Self::TooManyNames => full(f, ALIASES_MAX, "names, no more fit"),
@@ -226,22 +227,13 @@ impl fmt::Display for Refusal {
             Self::TtlOutOfRange { ttl_ms } => {
                 outside(f, "time to live is", ttl_ms, 1..=LEASE_TTL_MS_MAX)
             }
-            Self::RangeInverted => write!(f, "a range starts at or after its end"),
-            Self::RangeTooLarge => {
-                write!(f, "the ranges read hold more than {RANGE_READ_KEYS_MAX} keys")
-            }
-            Self::RevisionInFuture { revision } => {
-                write!(f, "a range was read at a later revision than the shard's {revision}")
-            }
-            Self::RevisionTooOld { oldest } => {
-                write!(f, "a range was read before {oldest}, the oldest revision that can be told")
-            }
-            Self::ReadsTooLarge { bytes } => large(f, "read set is", bytes, READS_BYTES_MAX),
-            Self::ResultsTooLarge { bytes } => {
-                large(f, "the records to get are", bytes, RESULTS_BYTES_MAX)?;
-                write!(f, ": get fewer in one transaction")
-            }
-            Self::Locked { by } => write!(f, "transaction {by} is under way there"),
+            Self::RangeInverted
+            | Self::RangeTooLarge
+            | Self::RevisionInFuture { .. }
+            | Self::RevisionTooOld { .. }
+            | Self::ReadsTooLarge { .. }
+            | Self::ResultsTooLarge { .. } => self.fmt_reads(f),
+            Self::Locked { by } => write!(f, "transaction {by} is in progress on that shard"),
             Self::AttemptOver => write!(f, "the attempt was given up"),
             Self::ComponentChanged => write!(f, "another version became active meanwhile"),
             Self::OverQuota { prefix, unit, limit, share } => over(f, prefix, *unit, limit, share),
@@ -252,7 +244,7 @@ impl fmt::Display for Refusal {
             | Self::LeaseElsewhere { .. }
             | Self::LeaseAcrossShards
             | Self::RangeAcrossShards
-            | Self::GetAfterWrite { .. } => self.fmt_across(f),
+            | Self::GetAfterWrite { .. } => self.fmt_cross_shard(f),
             Self::LeaseOfAnother { .. }
             | Self::OverShare { .. }
             | Self::RevokesTooMany
@@ -262,7 +254,33 @@ impl fmt::Display for Refusal {
 }
 
 impl Refusal {
-    /// Prints a refusal that only tenants get.
+    /// Formats a refusal of the reads of a transaction.
+    fn fmt_reads(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RangeInverted => write!(f, "a range starts at or after its end"),
+            Self::RangeTooLarge => {
+                write!(f, "the ranges read hold more than {RANGE_READ_KEYS_MAX} keys")
+            }
+            Self::RevisionInFuture { revision } => {
+                write!(f, "a range was read at a later revision than the shard's {revision}")
+            }
+            Self::RevisionTooOld { oldest } => {
+                write!(
+                    f,
+                    "a range was read before {oldest}, the oldest revision that can be \
+                    validated"
+                )
+            }
+            Self::ReadsTooLarge { bytes } => large(f, "read set is", bytes, READS_BYTES_MAX),
+            Self::ResultsTooLarge { bytes } => {
+                large(f, "the records to get are", bytes, RESULTS_BYTES_MAX)?;
+                write!(f, ": get fewer in one transaction")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Formats a tenant-specific refusal.
     fn fmt_tenant(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LeaseOfAnother { lease } => {
@@ -283,10 +301,10 @@ impl Refusal {
         }
     }
 
-    /// Prints a refusal that only transactions and functions across shards get.
-    fn fmt_across(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Formats a refusal specific to cross-shard transactions and calls.
+    fn fmt_cross_shard(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooManyPrepared => full(f, PREPARED_MAX, "transactions across shards under way"),
+            Self::TooManyPrepared => full(f, PREPARED_MAX, "cross-shard transactions in progress"),
             Self::TooManyShards { shards } => {
                 write!(f, "transaction touches {shards} shards, limit is {TXN_SHARDS_MAX}")
             }

@@ -1,6 +1,6 @@
 //! The state of a shard: records, components and aliases behind [`State`], and the parts in memory.
 //!
-//! Promises that the state changes only through `apply`. Leaves out storage (`aspen-store`).
+//! Guarantees that the state changes only through `apply`. Out of scope: storage (`aspen-store`).
 
 mod session;
 mod lease;

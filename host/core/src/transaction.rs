@@ -1,7 +1,7 @@
 //! Transactions: the reads that must still hold, and the operations that follow.
 //!
-//! Users write a [`WriteCommand`], by hand or with [`TransactionBuilder`]. Each form of it becomes one
-//! [`Transact`], which the log holds. Leaves out how a transaction is applied (`apply/transact.rs`).
+//! Users build a [`WriteCommand`] directly or with [`TransactionBuilder`]. Every variant is
+//! converted to a [`Transact`] for the log. Out of scope: applying it (`apply/transact.rs`).
 
 mod read_set;
 mod operation;

@@ -1,61 +1,62 @@
-//! Transactions across shards, as the logs hold them: two-phase commit between Raft groups.
+//! Cross-shard transactions in the log: two-phase commit between Raft groups.
 //!
 //! ```text
-//! client   leader of the coordinator's shard s1     leaders of the other shards s4, s7
-//!   |---- Across ---->|   (5)
-//!   |                 |== Prepare ==> log of s1      == Prepare ==> logs of s4, s7     round trip 1
-//!   |     (1)         |   reads hold? lock, vote        reads hold? lock, vote
-//!   |                 |<-------------------------------- votes, each with a prepare id
-//!   |     (2)         |== Decide ===> log of s1                                        round trip 2
-//!   |                 |   writes of s1, unlock; keeps the decision with its time and the prepare ids,
-//!   |                 |   and the client's outcome in its session
-//!   |<--- outcome ----|   (3)                                     from here on committed
-//!   |                 |--------------------------------> == Finish ==> logs of s4, s7  round trip 3
-//!   |                 |   (4)                            writes, unlock
-//!   |                 |== Forget ===> log of s1, many at once
+//! client   leader of coordinator shard s1       leaders of shards s4, s7
+//!   |-- CrossShard -->|   (5)
+//!   |                 |== Prepare ==> s1 log    == Prepare ==> s4, s7 logs    round trip 1
+//!   |     (1)         |   validate, lock, vote     validate, lock, vote
+//!   |                 |<--------------------------- votes with prepare ids
+//!   |     (2)         |== Decide ===> s1 log                                  round trip 2
+//!   |                 |   write and unlock s1; record the decision, its time and
+//!   |                 |   the prepare ids; cache the outcome in the client's session
+//!   |<--- outcome ----|   (3)                      now committed
+//!   |                 |-----------------------> == Finish ==> s4, s7 logs     round trip 3
+//!   |                 |   (4)                      write, unlock
+//!   |                 |== Forget ===> s1 log, batched
 //! ```
 //!
-//! Promises that all shards apply the same branch or none does. The decision stands in one place, the log of
-//! the coordinator's shard. That shard is one that the transaction touches, so it needs no message of its
-//! own. The client is answered after two round trips: from the decision on the transaction is committed,
-//! and a reader on s4 that comes before the finish meets the lock and waits.
+//! Guarantees that either all shards apply the same branch or none does. The decision is recorded
+//! only in the log of the coordinator's shard. That shard is also a participant, so it needs no
+//! extra message. The client gets its response after two round trips: the transaction is committed
+//! once decided, and a read that reaches s4 before the finish waits on the lock.
 //!
-//! - (1) The driver ends, or a vote does not come: nothing is decided. A request that meets a lock for
-//!   longer than 250 ms, and each leader that finds a lock twice within a second, asks the leader of the
-//!   coordinator's shard. That leader, unless it drives the attempt itself, proposes an abort. The outcome
-//!   of that entry tells the decision, if the decision was faster. An abort is remembered until the
-//!   attempt is too old to be prepared ([`TXN_AGE_MS_MAX`](crate::limits::TXN_AGE_MS_MAX) of entry time),
-//!   so the attempt cannot overtake its abort.
-//! - (2) The outcome of the decision is not known: the decision is an entry like any other, committed or not.
-//!   The client asks again with its request id and gets the kept outcome, or makes a new attempt.
-//! - (3) The driver ends after the decision: the outcome is kept, locks are resolved as in (1) and
-//!   committed, and the sweep of the coordinator's leader finishes the rest.
-//! - (4) A message comes late or twice: an attempt has an id of its own, and each prepare on a shard has a
-//!   prepare id. A decision names the prepares that count. A prepare that comes after the end of its attempt
-//!   is aborted; a finish for another prepare does nothing.
-//! - (5) The client asks twice, because an answer was late, and two attempts at one request are under way.
-//!   Their decisions carry the request id, so at most one of them commits. If one meets a conflict or is
-//!   refused, that is an entry of s1 under the request id as well (`Conclude`) before the client is told,
-//!   so the other cannot commit afterwards.
+//! - (1) The driver crashes or a vote is lost, so nothing is decided. A request blocked on a lock
+//!   for over 250 ms, or a leader that sees the same lock twice within a second, contacts the
+//!   leader of the coordinator's shard. Unless that leader is driving the attempt, it proposes an
+//!   abort. If a decision was logged first, the entry's outcome returns it. An abort is retained
+//!   until the attempt is too old to prepare ([`TXN_AGE_MS_MAX`](crate::limits::TXN_AGE_MS_MAX) of
+//!   entry time), so a delayed attempt cannot outlive its abort.
+//! - (2) The outcome of the decision is unknown. Like any entry, it either committed or did not.
+//!   The client retries with the same request id and gets the cached outcome or a new attempt.
+//! - (3) The driver crashes after the decision. The outcome is cached, locks resolve to a commit as
+//!   in (1), and a sweep by the coordinator's leader finishes the rest.
+//! - (4) A message is delayed or duplicated. Each attempt and each prepare has a unique id, and a
+//!   decision lists the prepares that it covers. A prepare that arrives after its attempt has
+//!   finished is aborted; a finish for a different prepare is ignored.
+//! - (5) The client retries after a slow response, so two attempts at one request are in flight.
+//!   Their decisions carry the request id, so at most one commits. A conflict or refusal is also
+//!   logged on s1 under the request id (`Conclude`) before it is returned, so the other attempt
+//!   cannot commit afterward.
 //!
-//! A transaction has one commit time on all shards: entry time of the decision. Each vote comes with the entry
-//! time of its shard, the decision raises its shard's time to the highest of them, and each finish raises its
-//! shard's time to the commit time. So what a transaction depends on is never later than the transaction, and all
-//! changes up to a time `T` are a state that was there in the serial order: whole transactions, each with all
-//! that it depends on. To read them on a shard, wait until the shard's time is past `T` and the prepares of
-//! that moment are finished. A prepare that comes later has a later commit time. (The highest vote alone would not
-//! do: a fast coordinator could decide at 9 what commits at 5.)
+//! A transaction has the same commit time on all shards: the entry time of its decision. Each vote
+//! carries its shard's entry time, the decision advances the coordinator's time to the highest of
+//! them, and each finish advances its shard's time to the commit time. A transaction is therefore
+//! never earlier than its dependencies, and the changes up to a time `T` form a prefix of the
+//! serial order. To read that state on a shard, wait until the shard's time has passed `T` and the
+//! prepares pending at that point have finished. Any later prepare gets a later commit time. (Using
+//! only the highest vote is not enough: a coordinator with a fast clock could decide at time 9 on a
+//! transaction that commits at time 5.)
 //!
-//! No transaction waits while it holds locks: an attempt that meets a lock gives everything back, waits
-//! until the other attempt is over and tries again, with random pauses that grow. So there is no deadlock.
-//! The node repeats calls, single-shard transactions and reads that meet a lock as soon as the lock is gone.
-//! A lease whose keys are locked ends later. While nothing is locked, a single-shard operation pays one
-//! comparison with zero.
+//! Transactions never wait while holding locks, so they cannot deadlock. An attempt that encounters
+//! a lock releases its own, waits for the holder to finish, and retries with randomized backoff.
+//! The node retries blocked calls, single-shard transactions and reads as soon as the lock is
+//! released. Lease expiration is deferred while the lease's keys are locked. When nothing is
+//! locked, the overhead for a single-shard operation is one comparison with zero.
 //!
-//! Leaves out the order of the messages (`across/coordinator.rs`), how each step is applied
-//! (`apply/prepare.rs`, `apply/decide.rs`), and driving and sweeping (`aspen-node`). `core/tests/two_phase.rs`
-//! goes through every order of these messages on two and three shards.
-//! Source: Gray, "Notes on Data Base Operating Systems", 1978; presumed abort of Mohan, Lindsay and
+//! Out of scope: message sequencing (`cross_shard/coordinator.rs`), applying each step
+//! (`apply/prepare.rs`, `apply/decide.rs`), and driving and sweeping (`aspen-node`).
+//! `core/tests/two_phase.rs` explores every message interleaving on two and three shards. Sources:
+//! Gray, "Notes on Data Base Operating Systems", 1978; for presumed abort, Mohan, Lindsay and
 //! Obermarck, "Transaction Management in the R* Distributed Database Management System", 1986.
 
 mod step;

@@ -1,13 +1,13 @@
-//! Typed values of the component model, and their compact binary form.
+//! Typed component model values and their compact binary format.
 //!
-//! Arguments and results travel in this form through the network and the log. Promises that
-//! decoding hostile bytes is safe: depth, number of values and total size are checked while
-//! decoding, and no memory is reserved for a length before its bytes are there. Pinned by golden vectors.
+//! Arguments and results use this format on the wire and in the log. Guarantees that decoding
+//! untrusted input is safe: depth, value count and total size are checked during decoding, and a
+//! length prefix never causes an allocation beyond the available input. Pinned by golden vectors.
 //!
-//! Form: one version byte (1), LEB128 count, then the values; each is a tag byte and its payload.
-//! Integers are LEB128 (signed ones zigzag), floats their IEEE bits as 4 or 8 bytes little endian,
-//! strings and byte lists a LEB128 length and the bytes.
-//! Leaves out types: a value does not name its record type; see [`crate::function::Type`].
+//! Format: a version byte (1), a LEB128 count, then each value as a tag byte and payload. Integers
+//! are LEB128 (zigzag if signed), floats are 4 or 8 little-endian IEEE bytes, and strings and byte
+//! lists have a LEB128 length prefix. Values do not carry their record type; see
+//! [`crate::function::Type`].
 
 mod value;
 mod into_val;

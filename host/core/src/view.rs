@@ -1,12 +1,13 @@
-//! [`View`]: the records, components and aliases of a shard at one revision, to read.
+//! [`View`]: read access to a shard's records, components and aliases at one revision.
 //!
-//! Some implementations hold or find the data: the SQLite file and the memtables over it (`aspen-store`), maps in
-//! memory ([`crate::state::Model`]), and the reads of one function ([`crate::across::ReadAhead`]). The others wrap
-//! a view to note or check its reads: for queries ([`crate::apply::ReadTrace`]), for locks (`apply/guard.rs`), and
-//! for the scope of a call (`apply/scope.rs`).
+//! Some implementations are data sources: the SQLite file and its memtables (`aspen-store`),
+//! in-memory maps ([`crate::state::Model`]), and a function's reads
+//! ([`crate::cross_shard::ReadAhead`]). The others wrap a view to record or check reads: for
+//! queries ([`crate::apply::ReadTrace`]), locks (`apply/guard.rs`) and call scopes
+//! (`apply/scope.rs`).
 //!
-//! An error from a view is a failure of this machine. The replica then stops: a replica that goes on would
-//! give another answer than its peers gave.
+//! An error from a view is a local failure. It stops the replica, which would otherwise diverge
+//! from its peers.
 
 mod record;
 mod alias;
@@ -29,7 +30,7 @@ pub trait View {
         Ok(())
     }
 
-    /// Calls `visit` with the records of `range`, in order of keys (or in reverse), until `visit`
+    /// Calls `visit` with the records of `range`, ordered by key (or in reverse), until `visit`
     /// returns false or the range ends. Collects nothing, so the caller bounds the cost.
     fn scan(
         &self,

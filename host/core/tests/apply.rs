@@ -1,4 +1,4 @@
-//! The rules of `apply`, one test for each, on the model and with functions as native code.
+//! One test for each rule of `apply`, using the model and native functions.
 
 #![allow(
     clippy::unwrap_used,
@@ -41,7 +41,7 @@ fn recreated_key_counts_from_one_at_a_later_revision() {
     assert_eq!(shard.numbers("a"), None);
     shard.transact(vec![], vec![set("a", "1")]);
     assert_eq!(shard.numbers("a"), Some([1, 3, 3]));
-    // A comparison of versions cannot see it; one of revisions can.
+    // Comparing revisions detects this; comparing versions does not.
     let blind = read("a", Expectation::Version(Version::new(1)));
     assert!(matches!(shard.transact(vec![blind], vec![]), Outcome::Committed { .. }));
     let seeing = read("a", Expectation::ModRevision(Revision::new(1)));
@@ -108,7 +108,7 @@ fn repeated_request_is_applied_once_and_gets_the_first_outcome() {
 }
 
 #[test]
-fn request_of_a_stranger_to_the_session_is_refused() {
+fn request_of_an_unknown_key_to_the_session_is_refused() {
     let mut shard = Shard::new();
     let (stamp, request) = (Timestamp::new(1), shard.next());
     let caller = Caller::new([9; 32]);
@@ -222,7 +222,7 @@ fn upload_names_a_component_and_a_second_one_replaces_the_name() {
 }
 
 #[test]
-fn digest_tells_shards_that_applied_something_else() {
+fn digest_distinguishes_shards_that_applied_something_else() {
     let digest = |values: &[&str]| {
         let mut shard = Shard::new();
         for value in values {

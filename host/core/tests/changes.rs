@@ -1,6 +1,6 @@
-//! The change log in the state alone: the causes of changes, and the bounds on what is kept.
+//! State machine tests for the change log: change causes and retention.
 //!
-//! That change sets lead from each state to the next is checked for every entry of every test that uses `shard`.
+//! The `shard` fixture already checks that each entry's change sets match its state transition.
 
 #![allow(
     clippy::unwrap_used,
@@ -39,7 +39,7 @@ fn each_change_names_its_cause() {
     let (name, first) = (Name::new("s").unwrap(), FirstRun::After(100));
     let new = NewSchedule { name: name.clone(), call: called, first, every_ms: None };
     shard.run(Command::Schedule(new));
-    // The time to live is over: a revision of its own, before the entry that runs the schedule.
+    // TTL expiration gets its own revision, before the entry that runs the schedule.
     shard.clock += 100;
     let (_, due) = shard.model.resident().schedules.iter().next().unwrap();
     let run = ScheduledRun::new(&name, due, Some(Default::default()));
@@ -72,7 +72,7 @@ fn each_change_names_its_cause() {
 #[test]
 fn values_before_that_are_too_large_together_are_not_kept() {
     let mut shard = Shard::new();
-    // More keys than those whose changes `shard` follows: it expects all values.
+    // Use more keys than `shard` tracks, because its check expects all values.
     shard.transact(vec![], (0..300).map(|number| set(&number.to_string(), "1")).collect());
     let large = || value_of(vec![7; VALUE_BYTES_MAX]);
     for name in ["a", "b"] {
@@ -92,7 +92,7 @@ fn values_before_that_are_too_large_together_are_not_kept() {
 }
 
 #[test]
-fn changes_that_are_too_large_begin_the_change_log_anew() {
+fn changes_that_are_too_large_begin_the_change_log_again() {
     let mut shard = Shard::new();
     let leases = [1, 2].map(|number| LeaseId::new(number).on(ShardId::new(0)));
     let name = |lease: usize, number: usize| format!("{lease}/{number}/{}", "k".repeat(1_000));
@@ -120,7 +120,7 @@ fn changes_that_are_too_large_begin_the_change_log_anew() {
 #[test]
 fn retention_is_changed_by_an_entry_and_forgets_at_once() {
     let mut shard = Shard::new();
-    // Changes are forgotten in parts, which are as long as the retention of their time asks for.
+    // Changes are discarded in parts, sized by the retention in effect when they were written.
     shard.run(Command::Retain(Retention { ms: 2_000, bytes: u64::MAX }));
     for number in 0..100 {
         shard.clock += 10;

@@ -1,4 +1,4 @@
-//! The life of components and their names, in the state alone.
+//! State machine tests for the lifecycle of components and aliases.
 
 #![allow(
     clippy::unwrap_used,
@@ -84,7 +84,7 @@ fn refused(refusal: Refusal) -> Outcome {
 }
 
 #[test]
-fn name_goes_back_and_its_history_tells() {
+fn name_goes_back_and_its_history_reports() {
     let mut shard = Shard::default();
     assert_eq!(shard.point("bank", "one"), refused(Refusal::ComponentUnknown));
     shard.upload("bank", "one");
@@ -109,7 +109,7 @@ fn component_goes_with_the_last_name_that_mentions_it() {
     assert_eq!(shard.point("b", "two"), refused(Refusal::ComponentUnknown));
     assert_eq!(shard.remove("b"), removed(1));
     assert!(!shard.model.has_component(&hash("one")).unwrap());
-    // Known by its hash alone, and gone: also where it is still compiled.
+    // A removed component cannot be called by hash, even where it is still compiled.
     assert_eq!(shard.call(ComponentRef::Hash(hash("one"))), refused(Refusal::ComponentUnknown));
     assert_eq!(shard.call(ComponentRef::Name(name("b"))), refused(Refusal::ComponentUnknown));
 }
@@ -160,14 +160,14 @@ fn canary_gets_its_share_of_tags_and_tags_stay_together() {
     };
     let share = |percent| (0..10_000).filter(|n| goes(percent, format!("k{n}"))).count();
     assert_eq!([share(0), share(100), share(255)], [0, 10_000, 10_000]);
-    // Pinned: another function would send calls elsewhere on a part of the replicas.
+    // Pinned: a different hash function would make some replicas route calls differently.
     assert_eq!([share(1), share(25), share(50)], [111, 2_508, 5_054]);
     for n in 0..100 {
         assert_eq!(goes(50, format!("{{t{n}}}/a")), goes(50, format!("b/{{t{n}}}")));
     }
-    // It grows: who had the second version keeps it.
+    // As the share grows, keys already on the canary remain there.
     assert!((0..1_000).all(|n| !goes(5, format!("k{n}")) || goes(6, format!("k{n}"))));
-    // Another name sends other tags.
+    // A different alias selects different tags.
     let other =
         |n: &u32| alias(50).of(&name("b"), &Key::new(format!("k{n}")).unwrap()) == hash("two");
     let same = (0..10_000).filter(|n| other(n) == goes(50, format!("k{n}"))).count();

@@ -1,4 +1,5 @@
-//! The map: even at founding and after every change, never without a majority, never two ids alike.
+//! The placement map is balanced at bootstrap and after each change, preserves quorums, and has
+//! unique ids.
 
 #![allow(
     clippy::unwrap_used,
@@ -107,7 +108,7 @@ fn nodes_that_join_take_replicas_until_there_are_enough() {
 }
 
 #[test]
-fn join_that_was_interrupted_may_go_on_at_another_address() {
+fn join_that_was_interrupted_may_continue_at_another_address() {
     let mut placement = cluster(1, 4, 3);
     let alive = all(&placement);
     let elsewhere = address(2).replace("4002", "4999");
@@ -153,7 +154,7 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
         (to(s9, None, 4), "shard s9"),
         (to(s0, None, 7), "node n7"),
         (PlacementChange::RemoveNode { node: id(9), force: true }, "node n9"),
-        (add("nonsense"), "\"nonsense\" is no node address (hex@host:port)"),
+        (add("nonsense"), "\"nonsense\" is not a node address (hex@host:port)"),
         (add(&elsewhere), &format!("that key is node n2 at {}; remove it first", address(2))),
     ] {
         let before = placement.clone();
@@ -237,9 +238,9 @@ fn rebalance_gives_back_a_replica_that_no_node_could_take() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// After any changes: every shard keeps a target with a majority that answers, of nodes that exist; a
-    /// node that leaves gains no replica; ids rise; a rebalance with nothing in its way evens the numbers
-    /// out.
+    /// After any sequence of changes, every shard's target consists of existing nodes and has a
+    /// live quorum, departing nodes gain no replicas, ids increase, and an unobstructed rebalance
+    /// evens out the replica counts.
     #[test]
     fn changes_keep_the_map_sound(
         nodes in 1..6u64, factor in prop::sample::select(vec![1u8, 3, 5]),
@@ -284,8 +285,8 @@ proptest! {
                     arrive(&mut placement);
                     true
                 }
-                // A node that does not answer takes its majority with it: nothing is promised of
-                // shards that have none, so only one is ever down.
+                // Shards without a quorum have no guarantees, so at most one node is down at a
+                // time.
                 Step::Down(node) => {
                     down = BTreeSet::from([id(node)]);
                     true

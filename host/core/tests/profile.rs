@@ -1,4 +1,4 @@
-//! The profile of functions in the state alone: who cannot run it applies nothing.
+//! State machine tests for function profiles: a replica applies nothing under an unknown one.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,26 +27,26 @@ fn profile_is_switched_by_an_entry_and_is_part_of_the_digest() {
     other.entry(None, Command::SwitchProfile(ProfileId::FIRST));
     other.call("append");
     assert_ne!(shard.model.header().digest, other.model.header().digest);
-    // Back again is a switch like any other.
+    // Switching back works like any other switch.
     shard.entry(None, Command::SwitchProfile(ProfileId::FIRST));
     assert_eq!(shard.model.header().profile, ProfileId::FIRST);
 }
 
 #[test]
-fn profile_that_the_program_does_not_know_is_a_fault_of_the_host() {
+fn profile_that_the_binary_does_not_know_is_a_fault_of_the_host() {
     let mut shard = Shard::new();
     let unknown = ProfileId::new(NEWEST_PROFILE.get() + 1);
-    let told = |fault: aspen_core::view::HostError| fault.source().unwrap().to_string();
+    let reported = |fault: aspen_core::view::HostError| fault.source().unwrap().to_string();
     let fault = shard.try_entry(None, Command::SwitchProfile(unknown)).unwrap_err();
     let wanted = format!(
-        "the shard's functions run with {unknown}, which this program does not know: \
+        "the shard's functions run with {unknown}, which this binary does not know: \
          install a newer version of Aspen"
     );
-    assert_eq!(told(fault), wanted);
-    // A state that a newer program left: not even an entry that calls nothing is applied.
+    assert_eq!(reported(fault), wanted);
+    // With state from a newer binary, even an entry that calls no function is not applied.
     let header = aspen_core::state::Header { profile: unknown, ..shard.model.header() };
     shard.model.set_header(header);
     let transact = aspen_core::transaction::Transact::writes(vec![set("k", "v")]);
     let fault = shard.try_entry(None, Command::Transact(transact)).unwrap_err();
-    assert_eq!(told(fault), wanted);
+    assert_eq!(reported(fault), wanted);
 }

@@ -1,4 +1,4 @@
-//! The reads of a function across shards, and those that must hold when it commits.
+//! The reads of a cross-shard function, and which of them are validated at commit.
 
 #![allow(
     clippy::unwrap_used,
@@ -7,7 +7,7 @@
     reason = "a test fails by a panic, also in its helper functions"
 )]
 
-use aspen_core::across::{Need, ReadAhead};
+use aspen_core::cross_shard::{Need, ReadAhead};
 use aspen_core::ids::{ComponentHash, LeaseId, Revision, ShardId, Version};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::protocol::{Item, Page};
@@ -63,7 +63,7 @@ fn nothing() -> ReadAhead {
 }
 
 #[test]
-fn read_ahead_asks_for_what_it_misses_and_names_what_it_told() {
+fn read_ahead_asks_for_what_it_misses_and_names_what_it_reported() {
     let mut known = nothing();
     assert!(known.get(&key("a")).is_err());
     assert_eq!(known.need(), Some(Need::Keys(vec![key("a")])));
@@ -87,20 +87,20 @@ fn read_ahead_reads_a_range_page_by_page_in_both_directions() {
     for reverse in [false, true] {
         let mut known = nothing();
         let range = KeyRange::from("a".."f");
-        let mut told: Vec<&str> = vec!["a", "b", "c", "d"];
+        let mut reported: Vec<&str> = vec!["a", "b", "c", "d"];
         if reverse {
-            told.reverse();
+            reported.reverse();
         }
         assert_eq!(scan(&known, &range, reverse, 9), None);
         let Some(Need::Page { rest, .. }) = known.need() else { panic!() };
         assert_eq!(rest, range);
-        known.knows_pages(&rest, reverse, vec![(HOME, page(5, &told[..2], true))]).unwrap();
-        assert_eq!(scan(&known, &range, reverse, 2).unwrap(), told[..2], "it wanted no more");
+        known.knows_pages(&rest, reverse, vec![(HOME, page(5, &reported[..2], true))]).unwrap();
+        assert_eq!(scan(&known, &range, reverse, 2).unwrap(), reported[..2], "it wanted no more");
         assert_eq!(known.need(), None);
         assert_eq!(scan(&known, &range, reverse, 9), None);
         let Some(Need::Page { rest, .. }) = known.need() else { panic!() };
-        known.knows_pages(&rest, reverse, vec![(HOME, page(6, &told[2..], false))]).unwrap();
-        assert_eq!(scan(&known, &range, reverse, 9).unwrap(), told);
+        known.knows_pages(&rest, reverse, vec![(HOME, page(6, &reported[2..], false))]).unwrap();
+        assert_eq!(scan(&known, &range, reverse, 9).unwrap(), reported);
         assert_eq!(known.need(), None);
         let ranges: Vec<(String, u64)> =
             ranges(&known).into_iter().map(|(range, _, since)| (range, since)).collect();
@@ -112,9 +112,9 @@ fn read_ahead_reads_a_range_page_by_page_in_both_directions() {
     }
 }
 
-/// A function that takes the first of a queue does not depend on what stands behind it.
+/// A function that takes the head of a queue does not depend on the later items.
 #[test]
-fn read_ahead_names_a_range_up_to_the_last_key_that_was_told() {
+fn read_ahead_names_a_range_up_to_the_last_key_that_was_reported() {
     for (reverse, wanted, want) in [
         (false, 1, "a..b+"),
         (false, 2, "a..c+"),
@@ -124,19 +124,19 @@ fn read_ahead_names_a_range_up_to_the_last_key_that_was_told() {
     ] {
         let mut known = nothing();
         let range = KeyRange::from("a".."f");
-        let told = if reverse { ["d", "c", "b"] } else { ["b", "c", "d"] };
+        let reported = if reverse { ["d", "c", "b"] } else { ["b", "c", "d"] };
         assert_eq!(scan(&known, &range, reverse, wanted), None);
         let Some(Need::Page { rest, .. }) = known.need() else { panic!() };
-        known.knows_pages(&rest, reverse, vec![(HOME, page(5, &told, false))]).unwrap();
-        // A smaller scan of the same range does not take anything back.
+        known.knows_pages(&rest, reverse, vec![(HOME, page(5, &reported, false))]).unwrap();
+        // A shorter scan of the same range does not shrink the read set.
         for most in [wanted, 1] {
-            assert_eq!(scan(&known, &range, reverse, most).unwrap(), told[..most.min(3)]);
+            assert_eq!(scan(&known, &range, reverse, most).unwrap(), reported[..most.min(3)]);
         }
         assert_eq!(ranges(&known), [(want.to_string(), 0, 5)], "{wanted} {reverse}");
     }
 }
 
-/// Two shards whose keys take turns. The known part ends where the first shard ends that has more.
+/// Two shards with interleaved keys. The known range stops where the earliest partial page does.
 #[test]
 fn read_ahead_reads_a_range_of_several_shards_as_far_as_each_has_come() {
     let other = ShardId::new(4);

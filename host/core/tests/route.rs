@@ -1,7 +1,7 @@
-//! Properties of the mapping from keys to shards: even, and moved little when shards are added.
+//! Key-to-shard mapping properties: even distribution, and little movement when shards are added.
 //!
-//! Keys are drawn, so each bound is six standard deviations wide: a fair mapping fails one run in
-//! some hundred million.
+//! Keys are random, so each bound is six standard deviations wide. A uniform mapping fails about
+//! once in several hundred million runs.
 
 #![allow(
     clippy::unwrap_used,
@@ -13,10 +13,10 @@
 use aspen_core::placement::{ShardRouter, tag_hash};
 use proptest::prelude::*;
 
-/// Keys of one case.
+/// Keys per test case.
 const KEYS: u32 = 20_000;
 
-/// The number of standard deviations that is too far off.
+/// The failure threshold in standard deviations.
 const DEVIATIONS: f64 = 6.0;
 
 fn keys(prefix: &str) -> impl Iterator<Item = Vec<u8>> {
@@ -76,7 +76,7 @@ proptest! {
 
 /// The measure itself: even counts pass, one shard with twice its share does not.
 #[test]
-fn deviation_tells_uneven_from_even() {
+fn deviation_distinguishes_uneven_from_even() {
     let even = vec![KEYS / 8; 8];
     let mut uneven = even.clone();
     (uneven[0], uneven[1]) = (uneven[0] + 1250, uneven[1] - 1250);

@@ -1,4 +1,4 @@
-//! Schedules in the state alone: when they run, how often, and the state that is left.
+//! State machine tests for schedules: timing, run counts and the resulting state.
 
 #![allow(
     clippy::unwrap_used,
@@ -93,11 +93,11 @@ fn schedule_stays_in_step_and_missed_runs_count_as_one() {
     let due = |shard: &Shard| shard.left("s").unwrap().due.get();
     shard.tick(10_500);
     assert_eq!((shard.runs(), due(&shard)), (1, 20_000));
-    // Three times passed without a leader.
+    // Three due times passed without a leader.
     shard.tick(45_000);
     assert_eq!((shard.runs(), due(&shard)), (2, 50_000));
     assert_eq!(shard.tick(49_999), Outcome::Ticked);
-    // A clock that goes back moves no entry time.
+    // Entry time does not follow a clock that moves backward.
     assert_eq!(shard.tick(1_000), Outcome::Ticked);
     shard.tick(50_000);
     let left = shard.left("s").unwrap();
@@ -125,7 +125,7 @@ fn schedules_run_one_an_entry_in_order_of_time_and_name() {
 }
 
 #[test]
-fn schedule_goes_on_after_a_run_that_failed_and_tells() {
+fn schedule_continues_after_a_run_that_failed_and_reports() {
     let mut shard = Shard::new();
     let ends = [
         ("abort", Ok(CallEndKind::Aborted)),
@@ -144,7 +144,7 @@ fn schedule_goes_on_after_a_run_that_failed_and_tells() {
         assert_eq!(shard.revision(), revision, "a failed run writes nothing");
         shard.run(Command::Unschedule { name: name(function) });
     }
-    // Once means once, also if it failed.
+    // A one-time schedule is not retried, even if it fails.
     shard.schedule(new("once", "fault", FirstRun::After(0), None));
     assert!(matches!(shard.tick(1_000_000), Outcome::Faulted { .. }));
     assert_eq!(shard.left("once"), None);
@@ -181,7 +181,7 @@ fn schedule_waits_for_locked_keys_and_runs_once() {
         assert_eq!(refused(shard.tick(2_000)), Refusal::Locked { by: txn });
     }
     assert_eq!(shard.left("s").unwrap().runs, 0);
-    // Given up: the lock goes with an abort.
+    // Aborting the attempt releases the lock.
     let decision = aspen_core::two_phase::Decision::Abort;
     let answer = aspen_core::two_phase::CommitReply::Results(vec![]);
     shard.entry(None, Command::Decide(aspen_core::two_phase::Decide { txn, decision, answer }));

@@ -1,4 +1,4 @@
-//! The hash of a state differs for every part of the state, and not for its past.
+//! The state hash depends on every part of the state, but not on its history.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,8 +27,8 @@ fn hash(shard: &Shard) -> StateHash {
     hash_with(&shard.model, shard.model.resident(), shard)
 }
 
-/// Keys, a lease with a key, a tombstone, a schedule, a prepared transaction; sessions and a component
-/// from the start.
+/// Keys, a lease with a key, a tombstone, a schedule, a prepared transaction; sessions and a
+/// component from the start.
 fn filled() -> Shard {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "1"), set("b", "2"), set("c", "3")]);
@@ -62,7 +62,7 @@ fn same_entries_give_the_same_hash_and_one_more_another() {
     assert_ne!(hash(&one).hash, hash(&other).hash, "the digest in the header went on");
 }
 
-/// Replicas of different builds compare theirs. A part that is added to the header changes it.
+/// Replicas running different builds compare this hash. Adding a header field changes it.
 #[test]
 fn hash_is_pinned() {
     let mut model = Model::new();
@@ -101,7 +101,7 @@ fn hash_sees_every_field_of_a_record() {
         model.set(&key("b"), record).unwrap();
         assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
     }
-    // Another key with the same record, and none.
+    // Store the same record under a different key, and under no key.
     let mut model = shard.model.clone();
     let record = model.get(&key("b")).unwrap().unwrap();
     model.remove(&key("b")).unwrap();
@@ -147,11 +147,11 @@ fn hash_that_nobody_wants_any_more_ends() {
     let mut seen = vec![];
     for stop_at in 1..=4 {
         let asked = std::cell::Cell::new(0);
-        let goes_on = |keys| {
+        let continues = |keys| {
             asked.set(keys);
             keys < stop_at
         };
-        let ended = hash_state(&shard.model, resident, &header, &goes_on).unwrap();
+        let ended = hash_state(&shard.model, resident, &header, &continues).unwrap();
         seen.push((asked.get(), ended.is_some()));
     }
     assert_eq!(seen, [(1, false), (2, false), (3, false), (3, true)]);

@@ -137,7 +137,7 @@ fn compare_decides_between_then_and_else() {
     check(Compare::CreateRevision(Less, revision(1)), false);
     check(Compare::ModRevision(Greater, revision(0)), true);
     check(Compare::Lease(Equal, LeaseId::NONE), true);
-    // An absent key counts as 0, and its value compares with nothing.
+    // An absent key counts as 0, and every comparison of its value fails.
     shard.transact(vec![], vec![delete("a")]);
     for relation in [Equal, NotEqual, Less, Greater] {
         let compare = Compare::Value(relation, value_of(""));
@@ -148,7 +148,7 @@ fn compare_decides_between_then_and_else() {
 }
 
 #[test]
-fn every_form_of_write_is_one_transaction() {
+fn every_kind_of_write_is_one_transaction() {
     let mut shard = Shard::new();
     let (a, b) = (|| key("a"), || key("b"));
     let pairs = vec![(a(), value_of("1")), (b(), value_of("1"))];
@@ -196,11 +196,11 @@ fn range_read_notices_writes_creations_and_removals() {
     assert_eq!(conflicts(shard.check(unchanged(range(), 1))), want);
     assert_eq!(conflicts(shard.check(unchanged(range(), 3))).len(), 2);
     assert!(commits(shard.check(unchanged(range(), 5))));
-    // A key of its own is a range of one.
+    // A single key behaves like a one-key range.
     let since = |revision| read("p/1", Expectation::UnchangedSince(Revision::new(revision)));
     assert_eq!(conflicts(shard.check(since(3))).len(), 1);
     assert!(commits(shard.check(since(4))));
-    // Created and removed in between: nothing there before or after, but something happened.
+    // A key created and deleted in between still counts as a change.
     shard.transact(vec![], vec![set("p/0", "x")]);
     shard.transact(vec![], vec![delete("p/0")]);
     assert_eq!(conflicts(shard.check(unchanged(range(), 5))).len(), 1);
@@ -220,7 +220,7 @@ fn range_read_that_cannot_be_decided_is_refused() {
         shard.transact(vec![], (0..TXN_OPS_MAX).map(write).collect());
     }
     assert_eq!(refusal(shard.check(unchanged(.., shard.revision()))), Refusal::RangeTooLarge);
-    // Keys that the tombstones have forgotten: core's own test fills them, here the state is set up.
+    // Set the tombstone horizon directly; a unit test covers eviction.
     let horizon = Revision::new(5);
     shard.model.resident_mut().tombstones.restore_horizon(horizon);
     let old = refusal(shard.check(unchanged("a".."b", 4)));
@@ -235,7 +235,7 @@ fn read_set_is_checked_whoever_asks() {
         let (view, resident) = (shard.model.view(), shard.model.resident());
         aspen_core::apply::check_reads(view, resident, &shard.model.header(), &reads).unwrap()
     };
-    // Backwards, a range must not even be looked for.
+    // An inverted range must be rejected before any lookup.
     assert_eq!(check(vec![unchanged("b".."a", 0)]), Err(Refusal::RangeInverted));
     let many = vec![read("a", 1.into()); TXN_OPS_MAX + 1];
     assert_eq!(check(many), Err(Refusal::TooManyReadsAndWrites { reads: 1025, writes: 0 }));
@@ -267,11 +267,11 @@ fn time_to_live_ends_by_entry_time_alone() {
     shard.operate(vec![put("a", "x", Expiry::After(500))]);
     shard.tick(1_499);
     assert_eq!(shard.numbers("a"), Some([1, 1, 1]));
-    // An entry of an earlier stamp does not turn time back.
+    // An entry with an earlier timestamp does not move time backward.
     shard.tick(0);
     shard.tick(1_500);
     assert_eq!((shard.numbers("a"), shard.revision()), (None, 2));
-    // A key that is due is gone before the command of the same entry runs.
+    // An expired key is deleted before the same entry's command runs.
     shard.operate(vec![put("a", "x", Expiry::After(500))]);
     shard.clock = 2_000;
     assert!(commits(shard.transact(vec![read("a", Expectation::Absent)], vec![set("b", "1")])));
@@ -280,7 +280,7 @@ fn time_to_live_ends_by_entry_time_alone() {
 }
 
 #[test]
-fn write_decides_anew_how_long_a_key_stays() {
+fn write_decides_again_how_long_a_key_stays() {
     let mut shard = Shard::new();
     shard.operate(vec![put("a", "x", Expiry::After(500)), put("b", "x", Expiry::After(500))]);
     shard.operate(vec![put("a", "y", Expiry::Never), put("b", "y", Expiry::Keep)]);

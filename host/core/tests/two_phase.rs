@@ -1,5 +1,5 @@
-//! Transactions across shards: every order of messages, with a crash, a silence or a duplicate at
-//! every step, ends with all shards or none having done it, once, and with nothing locked.
+//! Cross-shard transactions. Under every message order, with a crash, loss or duplicate at any
+//! step, the transaction applies exactly once on all shards or on none, and leaves no locks.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,14 +8,13 @@
     reason = "a test fails by a panic, also in its helper functions"
 )]
 
-mod across;
+mod cross_shard;
 
 use std::collections::BTreeSet;
 
-use across::{Attempt, SHARDS, World, key, router, set, transact, txn};
-use aspen_core::across::{Action, CoordinatorReply, Event, Split};
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::decode;
+use aspen_core::cross_shard::{Action, CoordinatorReply, Event, Split};
 use aspen_core::ids::{Revision, ShardId, Timestamp, Version};
 use aspen_core::key::Key;
 use aspen_core::limits::TXN_AGE_MS_MAX;
@@ -25,8 +24,9 @@ use aspen_core::refusal::Refusal;
 use aspen_core::state::{ResidentChanges, State};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
 use aspen_core::two_phase::{Branch, CommitReply, Decide, Decision, Finish, Prepare};
+use cross_shard::{Attempt, SHARDS, World, key, router, set, transact, txn};
 
-/// Everything that may still go wrong.
+/// The faults that may still be injected.
 #[derive(Clone, Copy)]
 struct Budget {
     crash: bool,
@@ -34,7 +34,7 @@ struct Budget {
     duplicate: bool,
 }
 
-/// Goes through all that may happen next; calls `end` when nothing is in flight any more.
+/// Explores every possible next step; calls `end` when nothing remains in flight.
 fn explore(attempt: Attempt, budget: Budget, end: &mut dyn FnMut(&Attempt)) {
     end(&attempt);
     if budget.crash && attempt.coordinator.is_some() {
@@ -54,7 +54,7 @@ fn explore(attempt: Attempt, budget: Budget, end: &mut dyn FnMut(&Attempt)) {
             && let Action::Prepare(shard, _) = &action
         {
             let mut silent = attempt.clone();
-            silent.tell(Event::Silent(*shard));
+            silent.report(Event::Silent(*shard));
             explore(silent, Budget { silence: false, ..budget }, end);
         }
         next.deliver(action);
@@ -62,9 +62,9 @@ fn explore(attempt: Attempt, budget: Budget, end: &mut dyn FnMut(&Attempt)) {
     }
 }
 
-/// At any moment: the attempt is swept, done again as the client would, swept, and the messages that were
-/// in flight arrive late.
-fn check_moment(attempt: &Attempt, transact: &Transact, keys: &[Key]) {
+/// From any intermediate state: sweeps the attempt, retries it as the client would, sweeps again,
+/// and then delivers the delayed messages.
+fn check_point_in_time(attempt: &Attempt, transact: &Transact, keys: &[Key]) {
     let committed = |reply: &Option<CoordinatorReply>| {
         let Some(CoordinatorReply::Outcome(outcome)) = reply else { return false };
         matches!(decode(outcome).unwrap(), Outcome::Committed { .. })
@@ -79,7 +79,7 @@ fn check_moment(attempt: &Attempt, transact: &Transact, keys: &[Key]) {
     let mut again = Attempt::new(swept, 2, transact);
     again.run();
     assert!(committed(&again.reply), "{:?}", again.reply);
-    // Meanwhile the first driver may have gone on as if nothing had happened.
+    // Meanwhile, the first driver may have continued unaware.
     let mut late = Attempt { world: again.world, ..attempt.clone() };
     late.run();
     let mut world = late.world;
@@ -92,7 +92,7 @@ fn check_moment(attempt: &Attempt, transact: &Transact, keys: &[Key]) {
 }
 
 #[test]
-fn txn_across_shards_is_done_everywhere_once_or_nowhere() {
+fn txn_cross_shard_is_done_everywhere_once_or_nowhere() {
     for shards in [2, 3] {
         let keys: Vec<Key> = (0..shards).map(|shard| key(shard, "k")).collect();
         let then = keys.iter().map(|key| set(key, "x")).collect();
@@ -104,7 +104,7 @@ fn txn_across_shards_is_done_everywhere_once_or_nowhere() {
             let budget = Budget { crash, silence, duplicate };
             explore(attempt.clone(), budget, &mut |moment| {
                 moments += 1;
-                check_moment(moment, &transact, &keys);
+                check_point_in_time(moment, &transact, &keys);
             });
         }
         println!("{shards} shards: {moments} moments");
@@ -116,9 +116,9 @@ fn changes(world: &World, shard: u16, after: Revision) -> impl Iterator<Item = &
     world.models[usize::from(shard)].changes(after)
 }
 
-/// At any moment, whatever the leaders' clocks: all shards come to have the transaction at one time, a write that
-/// comes later has no earlier time, and no change that is still to come has a time that a shard has passed, but for
-/// what is prepared there.
+/// From any intermediate state and under any clock skew: all shards commit with the same timestamp,
+/// later writes never get earlier timestamps, and only already prepared changes can commit at a
+/// time that their shard has passed.
 fn check_times(attempt: &Attempt, keys: &[Key]) {
     let mut late = attempt.clone();
     late.run();
@@ -134,7 +134,7 @@ fn check_times(attempt: &Attempt, keys: &[Key]) {
         let all: Vec<&ChangeSet> = changes(&late.world, shard, Revision::default()).collect();
         assert!(all.is_sorted_by_key(|set| set.time), "there is one key");
         for set in all {
-            let Cause::Across { txn } = set.cause else { continue };
+            let Cause::CrossShard { txn } = set.cause else { continue };
             times.insert(set.time);
             let is_to_come = set.revision > model.header().revision;
             assert!(!is_to_come || set.time >= passed || prepared.prepared(&txn).is_some());
@@ -144,7 +144,7 @@ fn check_times(attempt: &Attempt, keys: &[Key]) {
 }
 
 #[test]
-fn txn_across_shards_has_one_time_and_what_follows_is_not_before() {
+fn txn_cross_shard_has_one_time_and_what_follows_is_not_before() {
     for shards in [2, 3] {
         let keys: Vec<Key> = (0..shards).map(|shard| key(shard, "k")).collect();
         let then: Vec<_> = keys.iter().map(|key| set(key, "x")).collect();
@@ -227,7 +227,7 @@ fn txn_lock_covers_ranges_and_their_absent_keys() {
     assert_eq!(world.one(2, reader), Outcome::Refused(Refusal::Locked { by }));
 }
 
-/// A range of all shards: whatever is written to it on one of them, or was since it was read, undoes it.
+/// A write on any shard invalidates an earlier read of a range that spans all shards.
 #[test]
 fn txn_range_of_all_shards_is_checked_on_each() {
     let range = aspen_core::key::KeyRange::prefix("k");
@@ -255,10 +255,10 @@ fn txn_range_of_all_shards_is_checked_on_each() {
             }
         }
         attempt.run();
-        let Some(CoordinatorReply::Outcome(told)) = &attempt.reply else {
+        let Some(CoordinatorReply::Outcome(reported)) = &attempt.reply else {
             panic!("{:?}", attempt.reply)
         };
-        match (changed, decode(told).unwrap()) {
+        match (changed, decode(reported).unwrap()) {
             (None, Outcome::Committed { .. }) => {}
             (Some(shard), Outcome::Conflict { conflicts, .. }) => {
                 assert_eq!(conflicts[0].key, key(shard, "k"));
@@ -297,7 +297,7 @@ fn txn_votes_say_what_the_operations_come_to() {
 }
 
 #[test]
-fn txn_across_shards_refuses_what_it_cannot_do() {
+fn txn_cross_shard_refuses_what_it_cannot_do() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let split = |transact: &Transact| Split::new(&router(), transact).unwrap_err();
     let both =
@@ -318,7 +318,7 @@ fn txn_across_shards_refuses_what_it_cannot_do() {
     let of = |shard| Read::Range { range: range.clone(), unchanged_since, shard: Some(shard) };
     let none = ShardId::new(SHARDS);
     assert_eq!(split(&transact(vec![of(none)], vec![])), Refusal::WrongShard { shard: none });
-    // A node that gets one of another shard does not check it against its own keys.
+    // A range read meant for another shard is not validated against local keys.
     let other = ShardId::new(2);
     let wrong = Outcome::Refused(Refusal::WrongShard { shard: other });
     let part = transact(vec![of(other)], vec![set(&b, "1")]);

@@ -1,5 +1,4 @@
-//! The answers to clients of transactions and functions across shards: one answer to each request, however
-//! its attempts end.
+//! Each cross-shard transaction or call has a single outcome, however its attempts finish.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,11 +7,10 @@
     reason = "a test fails by a panic, also in its helper functions"
 )]
 
-mod across;
+mod cross_shard;
 
-use across::{Attempt, World, key, set, transact};
-use aspen_core::across::{Action, CoordinatorReply};
 use aspen_core::codec::decode;
+use aspen_core::cross_shard::{Action, CoordinatorReply};
 use aspen_core::function::CallEnd;
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Name, RequestId, SessionId};
 use aspen_core::protocol::{Command, Outcome, Upload};
@@ -21,11 +19,12 @@ use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Expectation, Read, WriteOp};
 use aspen_core::two_phase::{CommitReply, FunctionRun};
 use bytes::Bytes;
+use cross_shard::{Attempt, World, key, set, transact};
 
-/// The client asked twice, for the answer was late. One attempt meets a conflict, which is gone when the
-/// other one prepares: whichever has an entry first is the answer of both.
+/// The client retries after a slow response. One attempt hits a conflict that has cleared when the
+/// other prepares. Whichever is logged first determines the outcome of both.
 #[test]
-fn txn_conflict_that_was_told_is_the_answer_of_every_attempt() {
+fn txn_conflict_that_was_reported_is_the_answer_of_every_attempt() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let reads = vec![Read::key(b.clone(), Expectation::Absent)];
     let wanted = transact(reads, vec![set(&a, "1"), set(&b, "1")]);
@@ -37,9 +36,9 @@ fn txn_conflict_that_was_told_is_the_answer_of_every_attempt() {
         let Some(CoordinatorReply::Outcome(conflict)) = first.reply else {
             panic!("{:?}", first.reply)
         };
-        let told: Outcome = decode(&conflict).unwrap();
-        assert!(matches!(told, Outcome::Conflict { .. }), "{told:?}");
-        let conclude = Command::Conclude(Box::new(told));
+        let reported: Outcome = decode(&conflict).unwrap();
+        assert!(matches!(reported, Outcome::Conflict { .. }), "{reported:?}");
+        let conclude = Command::Conclude(Box::new(reported));
         let mut world = first.world;
         world.one(
             1,
@@ -72,9 +71,8 @@ fn txn_conflict_that_was_told_is_the_answer_of_every_attempt() {
     }
 }
 
-/// A function that ran outside of the log is the one that its caller means when it is decided: another
-/// component that becomes active before that undoes the attempt, and nothing of the attempt is kept, so the
-/// call is run again.
+/// A function run outside the log must still be current at the decision. If another component is
+/// activated first, the attempt aborts without a trace and the call is retried.
 fn hash(bytes: &str) -> ComponentHash {
     ComponentHash::of(bytes.as_bytes())
 }
@@ -84,7 +82,7 @@ fn upload(name: &str, bytes: &str) -> Command {
     Command::Upload(Upload { name, bytes })
 }
 
-/// Changes of components, and true for each that gives the reference another meaning.
+/// Component changes, each flagged if it alters what the reference resolves to.
 fn component_changes() -> [(ComponentRef, Command, bool); 9] {
     let name = Name::new("bank").unwrap();
     let canary = |percent| {
@@ -120,7 +118,7 @@ fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
         Some(CommitReply::Function(Box::new(ran)))
     };
     for (named, change, is_another) in component_changes() {
-        // After so many messages: none, one vote, both, the decision.
+        // `after` counts delivered messages: none, one vote, both votes, the decision.
         for after in 0..4 {
             let mut world = World::new();
             world.one(0, upload("bank", "one"));
@@ -132,11 +130,11 @@ fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
             });
             first.world.one(0, change.clone());
             first.run();
-            let Some(CoordinatorReply::Outcome(told)) = &first.reply else {
+            let Some(CoordinatorReply::Outcome(reported)) = &first.reply else {
                 panic!("{:?}", first.reply)
             };
             let undone = is_another && after < 3;
-            match decode(told).unwrap() {
+            match decode(reported).unwrap() {
                 Outcome::Refused(Refusal::ComponentChanged) if undone => {}
                 Outcome::Returned { .. } if !undone => {}
                 other => panic!("{change:?} after {after}: {other:?}"),
@@ -148,12 +146,12 @@ fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
                 world.models.iter().map(of).sum::<usize>()
             };
             assert_eq!(locked(&first.world), 0);
-            // Once more, as the node does: it is done, once.
+            // Retry as the node would; the call is applied exactly once.
             let answer = answer(&ComponentRef::Hash(hash("two")), hash("two"));
             let mut again = Attempt::answering(first.world, 2, &wanted, answer);
             again.run();
             assert!(
-                matches!(again.reply, Some(CoordinatorReply::Outcome(told)) if !Outcome::is_refusal(&told))
+                matches!(again.reply, Some(CoordinatorReply::Outcome(reported)) if !Outcome::is_refusal(&reported))
             );
             assert_eq!([&a, &b].map(|key| again.world.version(key)), [1; 2]);
             again.world.sweep();
@@ -162,19 +160,19 @@ fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
     }
 }
 
-/// An outcome "nothing done, try again" is kept as well once a client was told.
+/// Even a transient refusal is cached once it has been reported to the client.
 #[test]
 fn txn_concluded_request_keeps_what_would_pass_otherwise() {
     let mut world = World::new();
     let request = Some(RequestId { session: SessionId::new(1), sequence: 1, acknowledged: 0 });
     let full = Outcome::Refused(Refusal::TooManyPrepared);
-    let told = world.apply(0, request, Command::Conclude(Box::new(full.clone())));
-    assert_eq!(decode::<Outcome>(&told).unwrap(), full);
+    let reported = world.apply(0, request, Command::Conclude(Box::new(full.clone())));
+    assert_eq!(decode::<Outcome>(&reported).unwrap(), full);
     let write = Command::Transact(transact(vec![], vec![set(&key(0, "a"), "1")]));
-    assert_eq!(world.apply(0, request, write), told);
+    assert_eq!(world.apply(0, request, write), reported);
 }
 
-/// A late conclusion, for a client that has gone on or whose session is closed, changes nothing.
+/// A late conclusion has no effect if the client has moved on or its session is closed.
 #[test]
 fn txn_conclusion_that_nobody_waits_for_is_not_kept() {
     let mut world = World::new();
@@ -195,8 +193,8 @@ fn txn_conclusion_that_nobody_waits_for_is_not_kept() {
         (request(9, 1, 0), Refusal::SessionUnknown),
     ];
     for (request, refusal) in late {
-        let told: Outcome = decode(&world.apply(0, request, conclude())).unwrap();
-        assert_eq!(told, Outcome::Refused(refusal));
+        let reported: Outcome = decode(&world.apply(0, request, conclude())).unwrap();
+        assert_eq!(reported, Outcome::Refused(refusal));
         assert_eq!(kept(&world), 1);
     }
 }

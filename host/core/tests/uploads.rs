@@ -1,4 +1,4 @@
-//! Uploads in parts: in order, by the client that began them, whole or not at all.
+//! Multipart uploads are ordered, atomic and private to the client that started them.
 
 #![allow(
     clippy::unwrap_used,
@@ -68,7 +68,7 @@ fn parts_become_the_component_and_go() {
     assert_eq!(shard.model.component(&component).unwrap().unwrap(), whole);
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
     assert_eq!(shard.model.header().large_components, 1);
-    // Under another name no part is needed.
+    // Deploying it under another alias needs no parts.
     assert_eq!(shard.run(finish("shop", &whole)), Outcome::Pointed);
     for name in ["bank", "shop"] {
         shard.run(Command::RemoveName { name: Name::new(name).unwrap() });
@@ -78,7 +78,7 @@ fn parts_become_the_component_and_go() {
 }
 
 #[test]
-fn part_out_of_order_changes_nothing_and_says_where_to_go_on() {
+fn part_out_of_order_changes_nothing_and_says_where_to_continue() {
     let mut shard = Shard::new();
     let whole = large(1);
     let mib = UPLOAD_PART_BYTES_MAX;
@@ -123,13 +123,13 @@ fn interrupted_upload_is_gone_after_its_time() {
     shard.clock = due - 1;
     shard.run(Command::Tick);
     assert_eq!(shard.model.resident().uploads.parts().count(), 1);
-    // A part that comes twice is a sign of life too.
+    // A duplicate part also resets the idle timer.
     shard.run(part(&whole, 0));
     shard.clock = due;
     shard.run(Command::Tick);
     assert_eq!(shard.model.resident().uploads.parts().count(), 1);
     shard.clock = due - 1 + UPLOAD_IDLE_MS;
-    // Any entry ends it, whatever else it does.
+    // Any entry expires it, regardless of the command.
     shard.transact(vec![], vec![set("a", "1")]);
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
     assert_eq!(shard.model.resident().uploads.next_due(), None);
@@ -141,7 +141,7 @@ fn upload_belongs_to_who_began_it() {
     let mut shard = Shard::new();
     let whole = large(1);
     send(&mut shard, &whole);
-    let stranger = Entry {
+    let outsider = Entry {
         stamp: Timestamp::new(shard.clock),
         seed: 1,
         caller: Caller::new([9; 32]),
@@ -149,7 +149,7 @@ fn upload_belongs_to_who_began_it() {
         request: None,
         command: finish("bank", &whole),
     };
-    let applied = apply(&mut shard.model, &Native, ShardId::new(0), shard.router, &stranger);
+    let applied = apply(&mut shard.model, &Native, ShardId::new(0), shard.router, &outsider);
     let outcome: Outcome = decode(&applied.unwrap().outcome).unwrap();
     assert_eq!(outcome, Outcome::Refused(Refusal::UploadIncomplete));
     let component = ComponentHash::of(&whole);

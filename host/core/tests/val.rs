@@ -1,4 +1,4 @@
-//! Typed values as bytes: every kind round-trips, the form is pinned, attacks fail cheaply.
+//! Value encoding: every type round-trips, the format is pinned, and attacks fail cheaply.
 
 #![allow(
     clippy::unwrap_used,
@@ -72,9 +72,9 @@ fn every_kind_round_trips() {
     assert_eq!(decode_vals(&bytes).unwrap(), samples());
 }
 
-/// Stored logs hold this form: these bytes can never change.
+/// Stored logs use this format, so these bytes must never change.
 #[test]
-fn form_is_pinned() {
+fn format_is_pinned() {
     let vals =
         [Val::from("ab"), Val::U64(300), Val::S8(-2), Val::Option(Some(Box::new(Val::Bool(true))))];
     let bytes = encode_vals(&vals).unwrap();
@@ -103,7 +103,7 @@ fn attacks_on_the_decoder_fail_cheaply() {
     check(vec![1, 1, 13, 1, 0xff], ValError::Malformed);
     check(vec![1, 1, 99], ValError::Malformed);
     check(vec![1, 0, 0], ValError::Trailing { bytes: 1 });
-    check(vec![2, 0], ValError::Form { form: 2 });
+    check(vec![2, 0], ValError::Format { format: 2 });
     check(vec![], ValError::Short);
     check([vec![1, 0x81, 0x80, 4], [1, 1].repeat(65_537)].concat(), ValError::Many);
     check(vec![0; VALS_BYTES_MAX + 1], ValError::Large { bytes: VALS_BYTES_MAX + 1 });

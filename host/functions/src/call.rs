@@ -1,10 +1,9 @@
 //! One call of a function: a fresh instance, its arguments, its result, its fuel.
 //!
-//! Promises that a call's result depends on its input and its view alone. Nothing leaks from one call to
-//! the next, because each has an instance of its own. A failure of the guest is a [`CallEnd`]; a failure
-//! that another machine might not have is a [`HostError`].
-//! Arguments are checked in `call/arguments.rs`, values are converted in `call/convert.rs`, causes of
-//! errors are found in `call/call_fault.rs`.
+//! Guarantees that a call's result depends only on its input and view. Each call gets a fresh
+//! instance, so no state leaks between calls. A guest failure is a [`CallEnd`]; a machine-specific
+//! failure is a [`HostError`]. `call/arguments.rs` checks arguments, `call/convert.rs` converts
+//! values, and `call/call_fault.rs` classifies errors.
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, GuestFault, Type};
 use aspen_core::ids::Fuel;
@@ -31,7 +30,7 @@ pub(crate) mod call_slots;
 mod convert;
 mod value_fuel;
 
-/// Runs a call to its end, on this thread.
+/// Runs a call to completion on this thread.
 pub(crate) fn run(
     engine: &Engine,
     component: &ReadyComponent,
@@ -61,7 +60,7 @@ pub(crate) fn run(
     }
 }
 
-/// One call under way.
+/// A call in progress.
 struct Call<'a> {
     store: Store<CallData>,
     function: &'a Function,
@@ -82,7 +81,7 @@ impl Call<'_> {
     ) -> wasmtime::Result<CallEnd> {
         self.store.limiter(|data| &mut data.growth);
         self.store.set_hostcall_fuel(COPY_OUT_MAX);
-        // Fuel is set before the instance is made: start functions and data segments cost fuel too.
+        // Set fuel before instantiating, because start functions and data segments consume it.
         self.store.set_fuel(self.fuel)?;
         self.charge(BYTE_FUEL * args_bytes as u64)?;
         if let Arguments::Typed(_, fuel) = args {
@@ -101,13 +100,13 @@ impl Call<'_> {
         Ok(end)
     }
 
-    /// Makes the instance.
+    /// Instantiates the component.
     fn start(&mut self, component: &ReadyComponent) -> wasmtime::Result<Instance> {
         let instance = match component.class {
             Class::Small => component.instance.instantiate(&mut self.store)?,
             Class::Large => {
                 self.charge(component.instance_fuel)?;
-                // It runs no code meanwhile, and wasmtime's charge for data depends on the system.
+                // No guest code runs here, and wasmtime's charge for data is platform-dependent.
                 let fuel = self.store.get_fuel()?;
                 self.store.set_fuel(u64::MAX)?;
                 let instance = component.instance.instantiate(&mut self.store)?;
@@ -119,7 +118,7 @@ impl Call<'_> {
         Ok(instance)
     }
 
-    /// Passes bytes in and out as static types: 30 times as fast as value by value.
+    /// Passes bytes using static types, which is 30 times faster than dynamic values.
     fn run_raw(&mut self, instance: &Instance, bytes: &Bytes) -> wasmtime::Result<CallEnd> {
         let function = self.export(instance)?;
         let function = function.typed::<(&[u8],), (Result<Vec<u8>, String>,)>(&self.store)?;
@@ -157,7 +156,7 @@ impl Call<'_> {
         Ok(function.ok_or_else(|| CallStop::Machine(missing()))?)
     }
 
-    /// Takes the fuel of values that cross the border outside of host functions.
+    /// Charges for values that cross the guest boundary outside host functions.
     fn charge(&mut self, fuel: u64) -> wasmtime::Result<()> {
         match self.store.get_fuel()?.checked_sub(fuel) {
             Some(left) => self.store.set_fuel(left),
@@ -165,7 +164,7 @@ impl Call<'_> {
         }
     }
 
-    /// Takes the fuel of the memory that the guest has got since the last time.
+    /// Charges for memory that the guest has acquired since the last charge.
     fn charge_memory(&mut self) -> wasmtime::Result<()> {
         let has = self.store.data().growth.memory_bytes;
         let pages = has.saturating_sub(self.memory_bytes).div_ceil(WASM_PAGE_BYTES);
@@ -182,7 +181,7 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the result of a call that ended so. `cause` tells more of a fault.
+    /// Builds the result of a finished call. `cause` gives details of a fault.
     fn finish(self, end: CallEnd, cause: Option<String>) -> Result<CallResult, HostError> {
         let left = self.store.get_fuel();
         let left =
@@ -190,7 +189,7 @@ impl Call<'_> {
         let data = self.store.into_data();
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
-            // After a trap the reading is stale: the guest pays all the fuel that it had.
+            // The fuel counter is stale after a trap, so charge the full allowance.
             CallEnd::Faulted(_) => self.fuel,
             _ => self.fuel - left,
         };

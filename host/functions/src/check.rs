@@ -1,14 +1,13 @@
 //! The upload check: the conditions that a component must meet before anything compiles it.
 //!
-//! Promises that a component which passes can be compiled in bounded time, fits the pool, imports
-//! nothing but `aspen:function` and interfaces that hold types alone, and exports functions with values
-//! that Aspen can carry. The answer depends on the bytes alone, so every replica gives the same one.
-//! The fuzzer found two kinds of components that an earlier check let through: an import that is exported
-//! again, which wasmtime cannot compile; and two instances of one core module, so two memories, which
-//! compiled and could not be loaded. Both are refused with the reason.
-//! Nothing is compiled here. Errors name the thing and, where one exists, the remedy.
-//! Numbers are counted in `check/counts.rs`, imports and exports are checked in `check/world.rs`, and
-//! `check/toolchain.rs` has the remedies that depend on the tool that made the component.
+//! Guarantees that an accepted component compiles in bounded time, fits the pool, imports only
+//! `aspen:function` and type-only interfaces, and exports functions with supported types. The
+//! result depends only on the bytes, so all replicas agree. Two cases found by fuzzing are rejected
+//! explicitly: a re-exported import, which wasmtime cannot compile, and two instances of one core
+//! module (and thus two memories), which compile but fail to load. Nothing is compiled here. Errors
+//! state the problem and, where possible, the remedy. `check/counts.rs` checks counts,
+//! `check/world.rs` checks imports and exports, and `check/toolchain.rs` provides
+//! toolchain-specific remedies.
 
 use std::collections::BTreeSet;
 
@@ -35,10 +34,10 @@ mod toolchain;
 pub mod unsupported;
 mod world;
 
-/// The findings of the check about a component that passes.
+/// Information gathered about an accepted component.
 pub(crate) struct Findings {
     pub manifest: Manifest,
-    /// Fuel of making an instance, besides the fuel of its instructions.
+    /// The fuel cost of instantiation, excluding executed instructions.
     pub instance_fuel: u64,
 }
 
@@ -62,8 +61,7 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
         imports += check_module(module, counts.modules.len(), class)?;
     }
     at_most("imported functions", imports, class.limits().imports)?;
-    // The modules together then have what the component has: two instances of one module would have
-    // two memories.
+    // Keeps per-module totals accurate: two instances of one module would have two memories.
     let mut seen = BTreeSet::new();
     let again = counts.instances.iter().any(|module| !seen.insert(module));
     at_most("instances of one core module", 1 + u64::from(again), 1)?;
@@ -80,8 +78,8 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
     Ok(Findings { manifest, instance_fuel: counts.instance_fuel(class) })
 }
 
-/// Returns the error for a component that is not valid with the features of the profile. One that is valid
-/// with all others names the function, or the feature, and the remedy.
+/// Builds the error for a component that is invalid under the profile. If it would be valid with
+/// all features enabled, the error names the function or feature and the remedy.
 fn refused(bytes: &[u8], names: &[String], source: BinaryReaderError) -> ComponentError {
     let types = Validator::new_with_features(WasmFeatures::all()).validate_all(bytes);
     match types.map(|types| exports(types.as_ref(), names)) {
@@ -99,7 +97,7 @@ fn refused(bytes: &[u8], names: &[String], source: BinaryReaderError) -> Compone
 mod tests {
     use super::*;
 
-    /// Checks that a component of this text is refused, with all of these words.
+    /// Asserts that the component is rejected with a message containing all of `words`.
     fn refuses(text: &str, words: &[&str]) {
         let bytes = wat::parse_str(text).unwrap_or_else(|error| panic!("{error}\n{text}"));
         let error = check(&bytes).unwrap_err().to_string();
@@ -164,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn composition_is_told_from_an_exported_interface() {
+    fn composition_is_distinguished_from_an_exported_interface() {
         let holds = |inside: &str, words: &str| {
             let run = r#"(core module $m (func (export "run")))
                 (core instance $i (instantiate $m))
@@ -183,12 +181,13 @@ mod tests {
         let note = r#"(@producers (processed-by "wasm-opt" "130")) (@custom "note" "by hand")"#;
         let mut with_notes = text.clone();
         for part in ["(core module", "(component"] {
-            // After the line that begins the part: a name may stand there.
+            // Skip the section's opening line, which may contain a name.
             let start = text.find(part).unwrap();
             let end = start + text[start..].find('\n').unwrap();
             with_notes.insert_str(end, note);
         }
-        // Made by `jco opt bank.wasm -o bank-optimized.wasm`, which runs wasm-opt on each core module.
+        // Made by `jco opt bank.wasm -o bank-optimized.wasm`, which runs wasm-opt on each core
+        // module.
         let optimized = include_bytes!("../tests/golden/bank-optimized.wasm");
         assert_eq!(check(optimized).unwrap().functions, check(bank).unwrap().functions);
         for text in [stripped(&text), with_notes, text] {

@@ -1,21 +1,21 @@
-//! Tries to compile a component in a process of its own, before anything is proposed.
+//! Trial compilation of a component in a subprocess, before the upload is proposed.
 //!
-//! A component within every limit of the upload check can still take minutes or gigabytes to compile.
-//! The process that tries it sets limits on itself (CPU time, address space). Such a component is refused,
-//! and the node that asked goes on serving. The verdict depends on the machine: it decides if the leader
-//! proposes an upload, never the outcome of an entry.
+//! A component that passes the upload check can still take minutes or gigabytes to compile. The
+//! subprocess limits its own CPU time and address space, so such a component is rejected while the
+//! node keeps serving. The result is machine-dependent: it determines whether the leader proposes
+//! an upload, but never the outcome of an entry.
 //!
 //! ```text
-//! node                                   aspen compile-check LEVEL SECONDS MIB [FOLDER]
-//!   8 bytes of length, the component  ->   sets its limits, reads, compiles, keeps the code in FOLDER
-//!   (holds the pipe open)                  ends by itself when the pipe closes: no orphans
-//!   waits, up to a limit              <-   exit code; a reason on its output if it cannot run
+//! node                               aspen compile-check LEVEL SECONDS MIB [DIRECTORY]
+//!   8-byte length, the component  ->   sets limits, reads, compiles, saves code in DIRECTORY
+//!   (holds the pipe open)              exits when the pipe closes, so it is never orphaned
+//!   waits, with a timeout         <-   exit code; on rejection, the reason on stdout
 //! ```
 //!
-//! Promises that the process is gone and waited for when [`CompileCheck::run`] returns, also after an
-//! error. The code that the process keeps is code of this program on this machine, which the node loads
-//! as its own. Leaves out where the program comes from: the caller that starts a node names it, or no
-//! process is used. `compile_check/child.rs` is the process's own part.
+//! Guarantees that the subprocess has exited and been reaped when [`CompileCheck::run`] returns,
+//! even on error. The saved code comes from the same binary and machine, so the node can load it.
+//! Out of scope: locating the binary; if the caller that starts the node specifies none, no
+//! subprocess is used. `compile_check/child.rs` implements the child side.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -39,41 +39,41 @@ mod child;
 mod error;
 mod process;
 
-/// Address space that the program's allocator takes at once, KiB.
+/// The address space that the allocator reserves at a time, in KiB.
 const ALLOCATED_AT_ONCE_KIB: u64 = 32 << 10;
 
 /// CPU time that compiling one component may take. The largest real guests take 3 s.
 pub const COMPILE_CPU_SECONDS: u64 = 10;
 
-/// Memory that compiling one component may take, the program itself included: 1 GiB. Real guests
-/// take less than a tenth.
+/// The memory limit for one compilation, including the binary: 1 GiB. Real guests use under a tenth
+/// of it.
 pub const COMPILE_MEMORY_MIB: u64 = 1024;
 
-/// The time that the process may take in all, as a multiple of its CPU time: the machine does other things
-/// too. A client waits longer.
+/// The wall-clock timeout as a multiple of the CPU limit, to allow for other load. The client's
+/// timeout is longer.
 const WAIT_FACTOR: u64 = 2;
 
-/// The least of that time: the start of a process takes time, too.
+/// The minimum timeout, which allows for process startup.
 const WAIT_MIN: Duration = Duration::from_secs(WAIT_FACTOR * COMPILE_CPU_SECONDS);
 
-/// A large component may take 9 times the CPU time and 3 times the memory: 90 s and 3 GiB. JavaScript and
-/// Python take some 20 s of an optimised build. The process gets six minutes for it, because it lets all
-/// others go first.
+/// A large component gets 9 times the CPU time and 3 times the memory: 90 s and 3 GiB. JavaScript
+/// and Python take about 20 s in an optimized build. The timeout is six minutes because the process
+/// runs at low priority.
 const LARGE_COMPILE_TIME_FACTOR: u64 = 9;
 const LARGE_WAIT_FACTOR: u64 = 4;
 const LARGE_COMPILE_MEMORY_FACTOR: u64 = 3;
 
-/// Threads that compile a large component: more would each want address space.
+/// The number of threads that compile a large component; each needs address space.
 const THREADS: u32 = 4;
 
-/// The pause between two looks at the process: an upload takes 50 ms and more.
+/// The polling interval for the subprocess; an upload takes at least 50 ms.
 const POLL: Duration = Duration::from_millis(5);
 
 const SIGABRT: i32 = 6;
 const SIGKILL: i32 = 9;
 const SIGXCPU: i32 = 24;
 
-/// The program that compiles uploads in a process of its own, and the limits of the process.
+/// The binary and resource limits used to compile uploads in a subprocess.
 #[derive(Clone, Debug)]
 pub struct CompileCheck {
     program: PathBuf,
@@ -84,13 +84,13 @@ pub struct CompileCheck {
     turns: Arc<[Mutex<()>; 2]>,
 }
 
-/// The right to start a process, until this is dropped.
+/// A permit to start a subprocess, released on drop.
 #[derive(Debug)]
 pub struct CompileTurn<'a>(#[expect(dead_code, reason = "held, not read")] MutexGuard<'a, ()>);
 
 impl CompileCheck {
-    /// A check whose process is `program command`. It must call [`compile_check`] with the arguments that
-    /// follow.
+    /// Creates a check that runs `program command`, which must pass its remaining arguments to
+    /// [`compile_check`].
     pub fn new(program: impl Into<PathBuf>, command: &str) -> Self {
         let (program, command) = (program.into(), command.to_string());
         let (seconds, mib) = (COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB);
@@ -102,8 +102,8 @@ impl CompileCheck {
         Self { seconds, mib, ..self }
     }
 
-    /// Waits until a component of `bytes` bytes may be compiled, at most as long as one compilation may
-    /// take. Asks `is_given_up` again and again, which ends the wait.
+    /// Waits for a permit to compile a component of size `bytes`, for up to one compilation
+    /// timeout. Polls `is_given_up` for cancellation.
     pub fn turn(
         &self,
         bytes: usize,
@@ -124,9 +124,9 @@ impl CompileCheck {
         }
     }
 
-    /// Compiles `component` and keeps the code in folder `keep`; blocks until that is done. Asks
-    /// `is_given_up` again and again, which ends it. The process may take twice the CPU time allowed (for
-    /// a large component four times), because the machine does other things too; a client waits longer.
+    /// Compiles `component` and saves the code in the directory `keep`. Blocks, polling
+    /// `is_given_up` for cancellation. To allow for other load, the timeout is twice the CPU limit
+    /// (four times for a large component); the client's timeout is longer.
     pub fn run(
         &self,
         _turn: &CompileTurn<'_>,
@@ -155,7 +155,7 @@ impl CompileCheck {
         this.verdict(status, &mut process)
     }
 
-    /// Returns the time that a process of a class may take, if these are its limits.
+    /// Returns the wall-clock timeout for a class under these limits.
     fn wait_max(&self, class: Class) -> Duration {
         let factor = if class == Class::Large { LARGE_WAIT_FACTOR } else { WAIT_FACTOR };
         Duration::from_secs(factor * self.seconds).max(WAIT_MIN)
@@ -177,9 +177,9 @@ impl CompileCheck {
         let level = if level == Level::Speed { "speed" } else { "none" };
         let mut command = Command::new(&self.program);
         command.args([&self.command, level]).args([self.seconds, self.mib].map(|n| n.to_string()));
-        // The process starts in another folder.
+        // The process starts in another directory.
         command.args(keep.and_then(|keep| std::path::absolute(keep).ok()));
-        // The process gets neither folder nor environment of the node. The node's files close at its start.
+        // Do not inherit the node's directory or environment. Its files are closed on exec.
         command.env_clear().current_dir("/");
         command.env("RAYON_NUM_THREADS", THREADS.to_string());
         // Otherwise mimalloc takes a GiB of address space at the start, which is the whole limit.
@@ -187,7 +187,7 @@ impl CompileCheck {
         command
     }
 
-    /// Returns the answer that the status of a process means.
+    /// Interprets the exit status of the subprocess.
     fn verdict(&self, status: ExitStatus, process: &mut Process) -> Result<(), CompileError> {
         use std::os::unix::process::ExitStatusExt;
         if status.success() {
@@ -201,7 +201,7 @@ impl CompileCheck {
                 TooLargeSnafu { mib: self.mib }.fail()
             }
             (_, Some(SIGXCPU | SIGKILL)) => TooSlowSnafu { seconds: self.seconds }.fail(),
-            // Rust aborts when it gets no memory.
+            // Rust aborts when an allocation fails.
             (_, Some(SIGABRT)) => TooLargeSnafu { mib: self.mib }.fail(),
             _ => CrashedSnafu { status }.fail(),
         }

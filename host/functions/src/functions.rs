@@ -1,8 +1,8 @@
 //! [`WasmFunctions`]: runs functions in wasmtime.
 //!
-//! Promises all that [`Functions`] asks. Finds the component and the function of a call, and refuses a
-//! call that names others. Leaves out names, sessions and the commit of writes: that is `apply`.
-//! `call.rs` runs the call, `compile.rs` makes components ready.
+//! Implements the [`Functions`] contract. Resolves a call's component and function, and rejects
+//! unknown ones. Out of scope: aliases, sessions and committing writes (`apply`). `call.rs` runs
+//! calls, and `compile.rs` prepares components.
 
 use std::path::PathBuf;
 
@@ -24,16 +24,17 @@ use crate::compile_check::{CompileCheck, CompileError};
 use crate::profile::PROFILE;
 use crate::profile::class::Class;
 
-/// The choices of one node. None of them can change an outcome.
+/// Per-node options. None of them affects outcomes.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The folder for compiled code, so that a restart compiles nothing; it must be this node's own.
+    /// The cache directory that avoids recompilation after a restart. It must be private to this
+    /// node.
     pub cache: Option<PathBuf>,
-    /// The level of optimisation.
+    /// The level of optimization.
     pub level: Level,
-    /// The process that first tries to compile an upload. Without one this process compiles the upload,
-    /// and a component that takes too long or too much memory does harm. That is meant for tests, and for
-    /// a store inside a program, which uploads only components that the program trusts.
+    /// The subprocess for trial compilation of uploads. Without it, uploads are compiled in-process
+    /// with no time or memory limit, which is suitable only for tests and for embedded stores with
+    /// trusted components.
     pub check: Option<CompileCheck>,
 }
 
@@ -47,11 +48,11 @@ pub struct WasmFunctions {
     level: Level,
     check: Option<CompileCheck>,
     #[cfg(madsim)]
-    planted: crate::planted::PlantedDefects,
+    injected: crate::injected::InjectedBugs,
 }
 
 impl WasmFunctions {
-    /// Starts the engines and the thread that compiles ahead.
+    /// Starts the engines and the background compilation thread.
     pub fn new(options: Options) -> Result<Self, EngineError> {
         let boxed = wasmtime::Error::into_boxed_dyn_error;
         let compilers = Compilers::new(options.level, options.cache).map_err(boxed);
@@ -62,33 +63,32 @@ impl WasmFunctions {
             level: options.level,
             check: options.check,
             #[cfg(madsim)]
-            planted: Default::default(),
+            injected: Default::default(),
         })
     }
 
-    /// Returns the defects planted in this engine.
+    /// Returns the bugs injected in this engine.
     #[cfg(madsim)]
-    pub fn planted(&self) -> &crate::planted::PlantedDefects {
-        &self.planted
+    pub fn injected(&self) -> &crate::injected::InjectedBugs {
+        &self.injected
     }
 
-    /// Returns true if a component can run, false if it cannot; `None` if nobody has compiled it yet.
+    /// Returns whether a component can run, or `None` if it has not been compiled yet.
     pub fn is_compiled(&self, hash: &ComponentHash) -> Option<bool> {
         let known = self.cache.peek(hash).map(|ready| ready.is_some());
         known.or_else(|| self.cache.compilers().has_code(hash).then_some(true))
     }
 
-    /// Returns the profiles that calls can run with here.
+    /// Returns the supported profiles.
     pub fn profiles(&self) -> Vec<ProfileId> {
         #[cfg(madsim)]
-        let all = [PROFILE, crate::planted::NEXT_PROFILE];
+        let all = [PROFILE, crate::injected::NEXT_PROFILE];
         #[cfg(not(madsim))]
         let all = [PROFILE];
         all.into_iter().filter(|profile| self.runs(*profile)).collect()
     }
 
-    /// Returns the functions of an uploaded component. If the component is compiled, no check is made
-    /// again.
+    /// Returns an uploaded component's functions. Skips the check if it is already compiled.
     pub fn describe(&self, bytes: &Bytes) -> Result<Manifest, ComponentError> {
         let component = ComponentHash::of(bytes);
         let Some(ready) = self.cache.peek(&component).flatten() else { return check(bytes) };
@@ -97,9 +97,9 @@ impl WasmFunctions {
         Ok(Manifest { component, bytes, functions })
     }
 
-    /// Compiles a component now, before an entry needs it, in a process of its own. This process then only
-    /// loads the code, or compiles again if no folder for compiled code is set. Blocks; asks `is_given_up`
-    /// meanwhile, which ends it.
+    /// Compiles a component in a subprocess before an entry needs it. This process then loads the
+    /// code, or recompiles it if there is no cache directory. Blocks, polling `is_given_up` for
+    /// cancellation.
     pub fn compile(
         &self,
         hash: &ComponentHash,
@@ -111,7 +111,7 @@ impl WasmFunctions {
             && self.is_compiled(hash).is_none()
         {
             let turn = turn.insert(check.turn(bytes.len(), is_given_up)?);
-            // Each shard of an upload asks, and other nodes ask: one of them may have been first.
+            // A request from another shard or node may already have compiled it.
             if self.is_compiled(hash).is_none() {
                 let keep = self.cache.compilers().of(Class::Small).dir.as_deref();
                 check.run(turn, self.level, bytes, keep, is_given_up)?;
@@ -132,7 +132,7 @@ impl WasmFunctions {
 impl Functions for WasmFunctions {
     fn call(&self, view: &dyn View, input: &CallInput<'_>) -> Result<CallResult, HostError> {
         if !self.runs(input.profile) {
-            let what = format!("this program does not know {}", input.profile);
+            let what = format!("this binary does not know {}", input.profile);
             return Err(HostError::new("running a function", what));
         }
         let ready =
@@ -148,15 +148,15 @@ impl Functions for WasmFunctions {
         let engine = &self.cache.compilers().of(ready.class).engine;
         let result = run(engine, &ready, function, &args, view, input);
         #[cfg(madsim)]
-        let result = result.map(|result| self.planted.spoil(result, input.profile));
+        let result = result.map(|result| self.injected.spoil(result, input.profile));
         result
     }
 
     fn runs(&self, profile: ProfileId) -> bool {
-        // Every entry asks this.
+        // This is called for every entry.
         #[cfg(madsim)]
-        if profile == crate::planted::NEXT_PROFILE {
-            return self.planted.is_newer();
+        if profile == crate::injected::NEXT_PROFILE {
+            return self.injected.is_newer();
         }
         profile == PROFILE
     }

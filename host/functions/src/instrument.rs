@@ -1,8 +1,8 @@
-//! Counts call depth inside the guest, so that recursion ends at the same depth everywhere.
+//! Tracks call depth inside the guest, so that the recursion limit is deterministic.
 //!
-//! Native stack depth depends on compiler and processor: measured, the same code recursed 16,376
-//! deep in one engine and 65 in another. So every core module gets one more global, the slots that
-//! are left. Every function takes its share at its entry and gives it back at its end:
+//! Native stack depth depends on the compiler and CPU: the same code reached a depth of 16,376 in
+//! one engine and 65 in another. Every core module therefore gets an extra global that counts the
+//! remaining stack slots. Each function reserves its share on entry and releases it on exit:
 //!
 //! ```text
 //! (func ...)  ==>  (func ...
@@ -12,13 +12,13 @@
 //!                    (global.set $left (i32.add (global.get $left) (i32.const SHARE))))
 //! ```
 //!
-//! SHARE = 8 + locals + operands + bytes of the body / 32. The last part is for the optimiser, which
-//! keeps values alive across a loop that the code itself computes anew each time: at 7 bytes of code
-//! and 8 bytes of frame each, 64 bytes of native stack per slot are enough for any function.
-//! Promises the same depth at every optimisation level. Native stack that ends earlier is a fault of
-//! the host. The input is valid WebAssembly: the compiler calls the upload check before.
-//! `instrument/facts.rs` computes the shares, `instrument/counter.rs` writes the code of one module,
-//! `instrument/labels.rs` tells after a trap if the slots had ended.
+//! SHARE = 8 + locals + operands + body bytes / 32. The last term covers values that the optimizer
+//! hoists out of loops. Each takes 7 bytes of code and 8 bytes of frame, so 64 bytes of native
+//! stack per slot suffice for any function. Guarantees the same depth at every optimization level.
+//! Overflowing the native stack first is a host fault. The input is valid WebAssembly, because the
+//! compiler runs the upload check first. `instrument/facts.rs` computes the shares,
+//! `instrument/counter.rs` rewrites a module, and `instrument/labels.rs` determines whether a trap
+//! was caused by slot exhaustion.
 
 use wasm_encoder as encoder;
 use wasm_encoder::reencode::{Error, Reencode, ReencodeComponent};
@@ -56,7 +56,7 @@ struct Modules {
     class: Class,
     /// Bytes of code in all modules.
     code: u64,
-    /// The number of the module that comes next.
+    /// Index of the next module.
     next: usize,
 }
 

@@ -1,7 +1,7 @@
 //! The interfaces of `aspen:function`: their names, and the types of their functions.
 //!
-//! The upload check compares a component's imports with these texts, and `host/imports.rs` defines
-//! functions of these names. Must stay in step with `wit/aspen.wit`, which defines each function.
+//! The upload check compares a component's imports with these strings, and `host/imports.rs`
+//! implements the functions. Keep in sync with the definitions in `wit/aspen.wit`.
 
 pub(crate) const STORE: &str = "aspen:function/store@0.1.0";
 pub(crate) const CONTEXT: &str = "aspen:function/context@0.1.0";
@@ -13,8 +13,8 @@ macro_rules! versioned {
     };
 }
 
-/// Returns the functions of an interface in the form that the upload check compares; `None` if Aspen does
-/// not offer the interface.
+/// Returns an interface's functions in the format used by the upload check, or `None` if Aspen does
+/// not provide the interface.
 pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
     Some(match interface {
         STORE => &[

@@ -1,31 +1,32 @@
-//! Functions in WebAssembly: one call in; its result, writes and fuel out.
+//! WebAssembly functions: executes a call and returns its result, writes and fuel usage.
 //!
-//! [`WasmFunctions`] implements [`aspen_core::function::Functions`] with wasmtime, under the settings of the room
-//! `profile`, so that every replica computes the same for the same log entry. [`check()`] decides from
-//! the bytes alone if a component may be uploaded.
+//! [`WasmFunctions`] implements [`aspen_core::function::Functions`] on wasmtime, using the settings
+//! in `profile` so that every replica computes the same result for a log entry. [`check()`] decides
+//! whether a component may be uploaded, based only on its bytes.
 //!
-//! A component passes in this order: its size, the numbers of its parts, its validity with the WebAssembly
-//! features of the profile, the limits of each module, imports, exports, compilation. Every core module is
-//! instrumented with a counter of call depth, so that recursion ends at the same depth on every compiler.
-//! A call gets a fresh instance. Host calls cost fuel before they work. After a trap all the fuel is
-//! charged, because the engine's reading is stale.
+//! Checks run in this order: size, item counts, validity under the profile's WebAssembly features,
+//! per-module limits, imports, exports, compilation. Every core module is instrumented with a call
+//! depth counter, so the recursion limit is independent of the compiler. Each call gets a fresh
+//! instance. Host calls are charged before they run. A trap consumes all fuel, because the engine's
+//! fuel counter is stale at that point.
 //!
-//! Leaves out storage and replication: a call reads state through [`aspen_core::view::View`], and its writes
-//! are returned, not made. `wit/aspen.wit` defines what a guest may see of the world.
-//! Start reading at `functions.rs`.
+//! Out of scope: storage and replication. A call reads state through [`aspen_core::view::View`],
+//! and its writes are returned rather than applied. `wit/aspen.wit` defines what a guest can
+//! access. Start reading at `functions.rs`.
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
-//! - `profile`: the settings that decide the outcome of a call: limits, prices, classes, engine settings
+//! Modules in dependency order; each may import only earlier ones:
+//! - `profile`: the settings that decide the outcome of a call: limits, prices, classes, engine
+//!   settings
 //! - `interface`: the names and types of the host functions
-//! - `instrument`: the counter of call depth in every core module
+//! - `instrument`: the call depth counter in every core module
 //! - `check`: the upload check
-//! - `warnings`: known faults of the tool that made a component
+//! - `warnings`: known bugs in the toolchain that built a component
 //! - `host`: the host's side of a call: its writes, its limits, the host functions
-//! - `compile`: from bytes to code that runs, on disk and in memory
+//! - `compile`: compilation, and caching on disk and in memory
 //! - `compile_check`: the process that tries to compile an upload
 //! - `call`: one call, from its arguments to its result
-//! - `planted`: defects for the simulation
-//! - `functions`: [`WasmFunctions`], the door
+//! - `injected`: injected bugs for the simulator
+//! - `functions`: [`WasmFunctions`], the entry point
 
 mod profile;
 
@@ -46,7 +47,7 @@ mod compile_check;
 mod call;
 
 #[cfg(madsim)]
-pub mod planted;
+pub mod injected;
 
 mod functions;
 

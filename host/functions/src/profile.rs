@@ -1,12 +1,11 @@
 //! The execution profile: every setting that decides the outcome of a call.
 //!
-//! Promises that replicas with the same profile compute the same outcome, writes and fuel for the
-//! same call, on any processor and operating system and under any load. [`PROFILE_VERSION`] changes
-//! with any line of this room or of the room `instrument` that can change an outcome.
-//! Leaves out settings that may differ between nodes (level of optimisation, cache): these are
-//! chosen in `Options`, and tests show that they change no outcome.
-//! Limits are in `profile/limits.rs`, prices in `profile/prices.rs`, the limits of each class of
-//! components in `profile/class.rs`, wasmtime's settings in `profile/engine.rs`.
+//! Guarantees that replicas with the same profile compute the same outcome, writes and fuel for a
+//! call, regardless of CPU, operating system and load. Increment [`PROFILE_VERSION`] for any change
+//! to this module or `instrument` that can affect an outcome. Out of scope: per-node settings in
+//! `Options` (optimization level, cache); tests verify that they do not affect outcomes. Limits are
+//! in `profile/limits.rs`, fuel costs in `profile/prices.rs`, per-class limits in
+//! `profile/class.rs`, and wasmtime settings in `profile/engine.rs`.
 
 use aspen_core::ids::ProfileId;
 
@@ -16,13 +15,13 @@ pub mod limits;
 mod operators;
 pub mod prices;
 
-/// The version of the profile: it changes whenever an outcome or the instrumented code may change.
-/// `tests/golden` notices such a change. A program that changes the version must know both
-/// profiles, so that a running cluster can go over (`node/functions/profile`).
+/// The profile version, incremented whenever an outcome or the instrumented code may change.
+/// `tests/golden` detects such changes. A binary that introduces a new version must support both
+/// profiles, so that a running cluster can migrate (`node/functions/profile`).
 pub const PROFILE_VERSION: u32 = 1;
 
-/// The id of the profile in this room.
+/// The id of the profile defined in this module.
 pub(crate) const PROFILE: ProfileId = ProfileId::new(PROFILE_VERSION);
 
-/// The version of wasmtime, as pinned in the workspace: part of the key of compiled code.
+/// The wasmtime version pinned in the workspace. Part of the cache key for compiled code.
 pub const WASMTIME_VERSION: &str = "48.0.12";

@@ -1,8 +1,8 @@
-//! Warnings about a component that may be uploaded: known faults of the tool that made it, and names that newer
-//! tools refuse.
+//! Warnings about a valid component: known bugs in the toolchain that built it, and names that
+//! newer tools reject.
 //!
-//! Promises one warning for each thing, with the remedy. A warning never decides anything: replicas do not know it.
-//! The faults of componentize-js were seen without Aspen too, and a test tells when they are gone
+//! Guarantees one warning per problem, with a remedy. Warnings are advisory and are not replicated.
+//! The componentize-js bugs also reproduce without Aspen, and a test detects when they are fixed
 //! (`host/aspen/tests/examples.rs`).
 
 use std::collections::BTreeMap;
@@ -14,33 +14,35 @@ use crate::check::Toolchain;
 /// Returns the warnings about a component that passed the upload check.
 pub fn warnings(bytes: &[u8], manifest: &Manifest) -> Vec<String> {
     let mut warnings = same_names(&manifest.functions);
-    // The TypeScript SDK repairs these faults, and ends its components with this custom section.
+    // The TypeScript SDK works around these bugs and appends this custom section.
     if Toolchain::of(bytes) == Toolchain::JavaScript && !bytes.ends_with(b"\x0baspen-guest") {
         warnings.extend(manifest.functions.iter().flat_map(wrong_in_javascript));
         warnings.push(
-            "JavaScript has the same chance and time in every call (Math.random, crypto.randomUUID, \
-             Date.now): take seed and timeMs of aspen:function/context"
+            "JavaScript has the same random numbers and time in every call (Math.random, \
+             crypto.randomUUID, Date.now): take seed and timeMs of aspen:function/context"
                 .into(),
         );
     }
     warnings
 }
 
-/// Names differ by more than hyphens in newer versions of the component model.
+/// Newer versions of the component model require names to differ by more than hyphens.
 fn same_names(functions: &[FunctionSignature]) -> Vec<String> {
     let mut seen = BTreeMap::new();
     let mut warnings = vec![];
     for FunctionSignature { name, .. } in functions {
         if let Some(other) = seen.insert(name.replace('-', ""), name) {
             warnings.push(format!(
-                "functions {other} and {name} differ by hyphens alone, which newer tools refuse: rename one"
+                "functions {other} and {name} differ by hyphens alone, which newer tools refuse: \
+                 rename one"
             ));
         }
     }
     warnings
 }
 
-/// Returns the integers that componentize-js gets wrong: those that it passes in a register, not in memory.
+/// Returns the integers that componentize-js gets wrong: those that it passes in a register, not in
+/// memory.
 fn wrong_in_javascript(function: &FunctionSignature) -> Vec<String> {
     let name = &function.name;
     let mut warnings = vec![];
@@ -51,7 +53,8 @@ fn wrong_in_javascript(function: &FunctionSignature) -> Vec<String> {
     }
     match function.result.as_ref().map(alone) {
         Some(Type::U32) => warnings.push(format!(
-            "{name}: JavaScript returns another u32 from 2147483648 on: let it return result<u32, string>"
+            "{name}: JavaScript returns another u32 from 2147483648 on: let it return result<u32, \
+             string>"
         )),
         Some(Type::S64) => warnings.push(format!(
             "{name}: JavaScript fails to return a negative s64: let it return result<s64, string>"
@@ -76,7 +79,7 @@ fn has_bare_s64(ty: &Type) -> bool {
     parts.any(has_bare_s64)
 }
 
-/// Returns the one value that a record or a tuple holds; any other type as it is.
+/// Unwraps a single-field record or tuple. Returns any other type unchanged.
 fn alone(ty: &Type) -> &Type {
     match ty {
         Type::Record(fields) if fields.len() == 1 => alone(&fields[0].ty),

@@ -1,4 +1,4 @@
-//! The view and the results of a call: own writes, arguments, refusals, compiled code on disk.
+//! Call behavior: read-your-writes, arguments, rejections and the on-disk code cache.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,7 +28,7 @@ fn refused(result: &CallResult, refusal: Refusal) {
     assert_eq!((result.fuel.get(), result.writes.len()), (0, 0));
 }
 
-/// Puts over a stored key and reads it: version 6 of a key that was stored at version 5.
+/// Overwrites a key stored at version 5 and reads it back at version 6.
 #[test]
 fn functions_call_sees_its_own_writes_as_they_will_be() {
     let body = r#"(data (i32.const 0) "keyvalue")
@@ -105,7 +105,7 @@ fn functions_scan_pages_through_stored_and_own_keys() {
     assert_eq!(scan(0, 2), page(2, 1, b'a', 5));
 }
 
-/// Asks for a stored key and one that is not: digits are the two discriminants and the version.
+/// Reads an existing and a missing key. The digits are both discriminants and the version.
 #[test]
 fn functions_many_keys_are_read_at_once() {
     let body = r#"(data (i32.const 0) "ab")
@@ -121,7 +121,7 @@ fn functions_many_keys_are_read_at_once() {
     assert_eq!(shard.run(&with_store(body)).end, returned(&[Val::U64(105)]));
 }
 
-/// Revision 7, time 1,000 and seed 42 of the entry, and a line for the operator.
+/// Reads revision 7, time 1,000 and seed 42 from the entry, and logs a line.
 #[test]
 fn functions_context_is_that_of_the_entry() {
     let bytes = wasm(
@@ -259,7 +259,7 @@ fn functions_compile_ahead_and_calls_find_the_same_component() {
 }
 
 #[test]
-fn functions_compiled_code_survives_on_disk_and_damage_is_noticed() {
+fn functions_compiled_code_survives_on_disk_and_corruption_is_noticed() {
     let dir = tempfile::tempdir().unwrap();
     let options = || Options { cache: Some(dir.path().to_path_buf()), ..Options::default() };
     let bytes = typed(r#"(func (export "run") (result i64) (i64.const 7))"#, "(result u64)", "");
@@ -272,10 +272,10 @@ fn functions_compiled_code_survives_on_disk_and_damage_is_noticed() {
     let other = Bytes::from_static(b"aspen compiled 1 and then something else");
     let mut flipped = code.clone();
     *flipped.last_mut().unwrap() ^= 1;
-    for damaged in [&flipped[..], &code[..code.len() / 2], b"", &other] {
-        fs::write(path, damaged).unwrap();
+    for corrupt in [&flipped[..], &code[..code.len() / 2], b"", &other] {
+        fs::write(path, corrupt).unwrap();
         assert_eq!(Shard::with(options()).run(&bytes), good);
-        assert_eq!(fs::read(path).unwrap(), code, "good code replaces damaged code");
+        assert_eq!(fs::read(path).unwrap(), code, "good code replaces corrupt code");
     }
 }
 
@@ -286,7 +286,7 @@ fn functions_upload_check_names_the_thing() {
         let error = error(bytes);
         assert!(parts.iter().all(|part| error.contains(part)), "{error} should say {parts:?}");
     };
-    has(b"hello", &["no WebAssembly component", "aspen build"]);
+    has(b"hello", &["not a WebAssembly component", "aspen build"]);
     has(&wasm("(module)"), &["core WebAssembly module", "aspen build"]);
     has(&vec![0; LARGE_COMPONENT_BYTES_MAX + 1], &["25165825 bytes", "limit is 25165824"]);
     has(&wasm("(component)"), &["exports no function"]);
@@ -310,7 +310,8 @@ fn functions_upload_check_names_the_thing() {
     has(&wasm(resource), &["\"run\"", "resource"]);
 }
 
-/// Returns a component as `use shapes.{point}` in a world makes it: it imports the interface and the type.
+/// Returns the component generated for a world with `use shapes.{point}`, which imports the
+/// interface and the type.
 fn uses(interface: &str, more: &str) -> Bytes {
     wasm(&format!(
         r#"(component
@@ -340,7 +341,7 @@ fn functions_may_use_types_of_an_interface_of_their_own() {
     let component = shard.upload(&bytes);
     let at = Val::Record(vec![("x".into(), Val::U32(9)), ("y".into(), Val::U32(2))]);
     assert_eq!(shard.call(component, "run", &[at]).end, returned(&[Val::U32(7)]));
-    // Whatever else is in it is refused by the interface's name.
+    // Any other content is rejected with an error that names the interface.
     for more in [
         r#"(export "area" (func (result u32)))"#,
         r#"(export "shape" (type (sub resource)))"#,
@@ -408,7 +409,7 @@ fn functions_truncated_component_is_refused() {
     let bytes = with_store(r#"(func (export "run") (result i64) (i64.const 1))"#);
     let whole = check(&bytes).unwrap();
     for length in 0..bytes.len() {
-        // Only the names for debuggers stand behind the export.
+        // Only debug names follow the export.
         if let Ok(cut) = check(&bytes[..length]) {
             assert_eq!(cut.functions, whole.functions);
         }
@@ -425,15 +426,15 @@ proptest! {
         let _either_way = check(&component);
     }
 
-    /// Checks, compiles and calls a damaged component: none of it does harm.
+    /// Checking, compiling and calling a corrupt component are all safe.
     #[test]
-    fn functions_damaged_component_is_refused_or_runs(at in 0usize..1000, byte: u8) {
+    fn functions_corrupt_component_is_refused_or_runs(at in 0usize..1000, byte: u8) {
         let bytes = with_store(r#"(func (export "run") (result i64) (i64.const 1))"#);
-        let mut damaged = bytes.to_vec();
-        let at = at % damaged.len();
-        damaged[at] = byte;
+        let mut corrupt = bytes.to_vec();
+        let at = at % corrupt.len();
+        corrupt[at] = byte;
         let mut shard = Shard::new();
-        let hash = shard.upload(&damaged.into());
+        let hash = shard.upload(&corrupt.into());
         let result = shard.try_call(hash, "run", &[]);
         prop_assert!(result.is_ok(), "{:?}", result);
     }

@@ -1,4 +1,4 @@
-//! Faults in words: the cause that the fault alone does not tell, at every optimisation level.
+//! Fault messages explain the underlying cause at every optimization level.
 
 #![allow(
     clippy::unwrap_used,
@@ -22,12 +22,12 @@ fn check(component: &Bytes, fault: GuestFault, cause: Option<&str>) {
 }
 
 #[test]
-fn functions_fault_tells_a_panic_from_calls_that_are_too_deep() {
+fn functions_fault_distinguishes_a_panic_from_calls_that_are_too_deep() {
     let too_deep = Some("called too deep, beyond 65536 slots");
     let endless = r#"(func $run (export "run") (call $run))"#;
     check(&plain(endless), GuestFault::Unreachable, too_deep);
     check(&plain(r#"(func (export "run") unreachable)"#), GuestFault::Unreachable, None);
-    // Each call takes 12 slots or so. The first guest gives up by itself, short of the limit.
+    // Each call uses about 12 slots. The first guest aborts before reaching the limit.
     let down = |depth: u32| {
         plain(&format!(
             r#"(func $down (param i32)

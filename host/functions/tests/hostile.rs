@@ -1,7 +1,7 @@
-//! Guests that try to do harm: each ends with its own fault, and the next call works.
+//! Malicious guests: each fails with the expected fault, and the next call succeeds.
 //!
-//! Every claim is checked at both optimisation levels, with equal results: a fault is an outcome,
-//! and outcomes are the same on every replica.
+//! Every test requires identical results at both optimization levels, because a fault is an outcome
+//! and outcomes must match on every replica.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +20,7 @@ use aspen_core::val::Val;
 use bytes::Bytes;
 use guest::{Shard, assert_fault, plain, returned, typed, with_store};
 
-/// Runs the guest at both levels; a good call before and after it gives the same.
+/// Runs the guest at both levels. A valid call must return the same result before and after.
 fn run(bytes: &Bytes) -> CallResult {
     let good = typed(r#"(func (export "run") (result i64) (i64.const 7))"#, "(result u64)", "");
     let results = Shard::levels().map(|mut shard| {
@@ -54,8 +54,8 @@ fn functions_endless_recursion_is_stopped() {
     check(&wide, GuestFault::Unreachable);
 }
 
-/// The optimiser computes loop-invariant values once, before the loop, and keeps all of them in the
-/// frame: a frame of 40 KiB for a function of three locals.
+/// The optimizer hoists loop-invariant values and keeps them all on the stack, producing a 40 KiB
+/// frame for a function with three locals.
 #[test]
 fn functions_recursion_with_hoisted_values_is_stopped_before_the_native_stack() {
     let uses: String = (0..5000)
@@ -123,7 +123,7 @@ fn functions_refused_memory_may_be_survived() {
     assert_eq!(result.end, returned(&[Val::S32(-1)]));
 }
 
-/// Wasmtime takes it for a failure of the machine if it is not refused first.
+/// Wasmtime treats this as a host failure unless it is rejected first.
 #[test]
 fn functions_guest_may_reach_its_own_maximum() {
     let grow = |grow: &str| {
@@ -136,7 +136,7 @@ fn functions_guest_may_reach_its_own_maximum() {
     grow("table.grow 0 (ref.null func)");
 }
 
-/// As many as the upload check lets through.
+/// Uses the maximum that the upload check allows.
 #[test]
 fn functions_one_module_may_have_all_the_tables() {
     let table = "(table 20000 funcref) ".repeat(4);
@@ -175,7 +175,7 @@ fn functions_garbage_results_break_the_interface() {
         );
         assert_fault(&run(&typed(&body, ty, r#"(memory (core memory $i "m"))"#)), fault);
     };
-    // Pointer 16, length 2, and at 16 two bytes that are no UTF-8.
+    // Pointer 16, length 2, and two bytes of invalid UTF-8 at address 16.
     let text = r"\10\00\00\00\02\00\00\00........\ff\ff";
     check(text, "(result string)", GuestFault::BadInterface);
     let beyond = r"\10\00\00\00\00\00\00\10";

@@ -1,4 +1,4 @@
-//! The large class: the rights and bounds of a component of more than 2 MiB, compared with others.
+//! Capabilities and limits of large components (over 2 MiB), compared with small ones.
 
 #![allow(
     clippy::unwrap_used,
@@ -24,7 +24,7 @@ fn refused(component: &Bytes, why: &str) {
     assert!(error.contains(why), "{error}");
 }
 
-/// Grows its memory by `pages` pages and returns the answer.
+/// Grows its memory by `pages` pages and returns the result.
 fn grows(pages: usize) -> Bytes {
     let body = format!(
         r#"(memory (export "memory") 1)
@@ -61,7 +61,7 @@ fn outcome_and_fuel_are_the_same_on_every_engine() {
     let component = padded(&typed(body, "(result u32)", ""));
     let results = [Level::Speed, Level::None, Level::Portable].map(|level| {
         let mut shard = Shard::with(Options { level, ..Options::default() });
-        // Twice: the writes of the first call are gone.
+        // Run twice to check that the first call's writes do not persist.
         let first = shard.run(&component);
         assert_eq!(shard.run(&component), first);
         first
@@ -72,8 +72,7 @@ fn outcome_and_fuel_are_the_same_on_every_engine() {
 
 #[test]
 fn recursion_ends_at_the_same_depth_on_every_engine() {
-    // Finds the depth that a call reaches: the trap is the guest's, so the test asks for ever larger
-    // depths.
+    // Finds the maximum call depth by trying increasing depths until the guest traps.
     let deep = |depth: u32| {
         let body = format!(
             r#"(func $down (param i32) (if (local.get 0)
@@ -82,7 +81,7 @@ fn recursion_ends_at_the_same_depth_on_every_engine() {
         );
         padded(&plain(&body))
     };
-    // All slots but those of 63 other modules, 11 and more for each frame.
+    // All slots except those of 63 other modules are available; a frame uses at least 11.
     let ends = [Level::Speed, Level::None, Level::Portable].map(|level| {
         let mut shard = Shard::with(Options { level, ..Options::default() });
         [10_000, 20_000, 21_000, 25_000].map(|depth| shard.run(&deep(depth)).end)
@@ -99,8 +98,8 @@ fn large_component_runs_no_code_when_an_instance_is_made() {
     refused(&plain(start), "start function");
 }
 
-/// Each of two instances has a memory, and the pool has one for a component: found by mutation of one that
-/// is valid, which then compiled and could not be loaded.
+/// Two instances each have a memory, but the pool provides only one per component. Found by
+/// mutating a valid component: the mutant compiled but failed to load.
 #[test]
 fn core_module_has_one_instance() {
     for memory in ["", "(memory 1)"] {
@@ -116,7 +115,7 @@ fn core_module_has_one_instance() {
     }
 }
 
-/// A component inside gives an export its type, as toolchains for Python do it.
+/// A nested component assigns a type to an export, as in the output of Python toolchains.
 fn nested(inside: &str) -> Bytes {
     wasm(&format!(
         r#"(component

@@ -1,8 +1,8 @@
 //! The address of a peer: an IP address or a host name, with a UDP port.
 //!
-//! A name is resolved at each dial (`quic/dial.rs`), so a machine may get another IP address. Text form:
-//! `127.0.0.1:4000`, `[::1]:4000`, `n1.example:4000`. The form in bytes is that of a `SocketAddr`, with a
-//! third kind for names.
+//! Names are resolved on every dial (`quic/dial.rs`), so a host's IP address may change. Text
+//! format: `127.0.0.1:4000`, `[::1]:4000`, `n1.example:4000`. The binary format matches
+//! `SocketAddr`, with a third variant for names.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,7 +15,7 @@ use aspen_core::placement::is_host_name;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use snafu::{OptionExt, Snafu};
 
-/// The place where a peer is reached.
+/// The network address of a peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Address {
     /// An IP address and a port.
@@ -24,16 +24,16 @@ pub enum Address {
     Name(HostName, u16),
 }
 
-/// The name of a machine.
+/// A host name.
 ///
-/// As small as a reference, because addresses are copied everywhere. Each name is therefore kept once
-/// until the process ends: a cluster has at most 16 nodes, so there are few.
+/// Addresses are copied often, so names are interned for the lifetime of the process. There are few
+/// of them, because a cluster has at most 16 nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostName(&'static str);
 
-/// A text that is no address.
+/// The string is not a valid address.
 #[derive(Snafu, Clone, PartialEq, Eq)]
-#[snafu(display("{text:?} is no address (ip:port or name:port)"))]
+#[snafu(display("{text:?} is not an address (ip:port or name:port)"))]
 pub struct AddressError {
     text: String,
 }
@@ -41,7 +41,7 @@ pub struct AddressError {
 debug_is_text!(AddressError);
 
 impl Address {
-    /// Returns the address of a socket; `None` for a host name.
+    /// Returns the socket address, or `None` for a host name.
     pub fn socket(&self) -> Option<SocketAddr> {
         match self {
             Self::Ip(addr) => Some(*addr),
@@ -59,7 +59,7 @@ impl Address {
 }
 
 impl HostName {
-    /// Takes a name; `None` if the text cannot be the name of a machine.
+    /// Returns `None` if `text` is not a valid host name.
     pub fn new(text: &str) -> Option<HostName> {
         static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
         if !is_host_name(text) {
@@ -74,7 +74,7 @@ impl HostName {
         Some(HostName(name))
     }
 
-    /// Returns the text.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &'static str {
         self.0
     }
@@ -122,9 +122,9 @@ impl FromStr for Address {
     }
 }
 
-/// The form in bytes. The order of the variants is their tag.
+/// The binary format. Variant order determines the tags.
 #[derive(Serialize, Deserialize)]
-enum AddressForm {
+enum AddressFormat {
     V4(SocketAddrV4),
     V6(SocketAddrV6),
     Name(String, u16),
@@ -136,9 +136,9 @@ impl Serialize for Address {
             return serializer.collect_str(self);
         }
         let stored = match self {
-            Self::Ip(SocketAddr::V4(addr)) => AddressForm::V4(*addr),
-            Self::Ip(SocketAddr::V6(addr)) => AddressForm::V6(*addr),
-            Self::Name(name, port) => AddressForm::Name(name.0.to_owned(), *port),
+            Self::Ip(SocketAddr::V4(addr)) => AddressFormat::V4(*addr),
+            Self::Ip(SocketAddr::V6(addr)) => AddressFormat::V6(*addr),
+            Self::Name(name, port) => AddressFormat::Name(name.0.to_owned(), *port),
         };
         stored.serialize(serializer)
     }
@@ -150,10 +150,10 @@ impl<'de> Deserialize<'de> for Address {
             let text = String::deserialize(deserializer)?;
             return text.parse().map_err(de::Error::custom);
         }
-        match AddressForm::deserialize(deserializer)? {
-            AddressForm::V4(addr) => Ok(Self::Ip(addr.into())),
-            AddressForm::V6(addr) => Ok(Self::Ip(addr.into())),
-            AddressForm::Name(name, port) => {
+        match AddressFormat::deserialize(deserializer)? {
+            AddressFormat::V4(addr) => Ok(Self::Ip(addr.into())),
+            AddressFormat::V6(addr) => Ok(Self::Ip(addr.into())),
+            AddressFormat::Name(name, port) => {
                 let name = HostName::new(&name);
                 let name = name.ok_or_else(|| de::Error::custom("no host name"))?;
                 Ok(Self::Name(name, port))

@@ -1,11 +1,12 @@
-//! A pause between attempts that doubles from one attempt to the next.
+//! Exponential backoff between retries.
 //!
-//! Promises the same pauses for the same limits: first, 2 x first, 4 x first, ... up to the longest.
-//! Leaves out sleeping and jitter: the caller draws the random part, so that a simulation sees each draw.
+//! Guarantees a deterministic sequence of delays: first, 2 x first, 4 x first, ... up to the
+//! maximum. Out of scope: sleeping and jitter. The caller adds jitter, so that the simulator
+//! controls all randomness.
 
 use std::time::Duration;
 
-/// The pauses of one loop of attempts.
+/// The backoff state of one retry loop.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
     next: Duration,
@@ -13,17 +14,17 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Begins with a pause of `first`. `first` is at most `longest`.
+    /// Starts with a delay of `first`, which must not exceed `longest`.
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Self { next: first, longest }
     }
 
-    /// Returns the next pause without taking it.
+    /// Returns the next delay without advancing.
     pub const fn peek(&self) -> Duration {
         self.next
     }
 
-    /// Takes the next pause; the one after it is twice as long, up to the longest.
+    /// Returns the next delay and doubles the following one, up to the maximum.
     pub fn pause(&mut self) -> Duration {
         let pause = self.next;
         self.next = (pause * 2).min(self.longest);

@@ -1,9 +1,9 @@
-//! Why a request has no reply.
+//! Network errors.
 //!
-//! Promises that every error says if the peer may have executed the request:
-//! [`NetError::is_ambiguous`]. A request that was certainly not executed can be repeated anywhere.
-//! Any other is repeated only under the same session and sequence number, or after a read. The texts name
-//! a peer by its address: a key of 64 digits helps nobody.
+//! Guarantees that every error reports whether the peer may have executed the request:
+//! [`NetError::is_ambiguous`]. A request that definitely did not execute can be retried anywhere.
+//! Otherwise, retry only with the same session and sequence number, or after a read. Messages
+//! identify a peer by its address, which is more readable than its 64-digit key.
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use snafu::Snafu;
 use crate::frame::FrameError;
 use crate::peer::PeerAddr;
 
-/// The error underneath, shared by all requests that it ended.
+/// The underlying error, shared by all requests that failed because of it.
 pub type Cause = Arc<dyn std::error::Error + Send + Sync>;
 
 /// A request, or binding the socket, failed.
@@ -22,18 +22,18 @@ pub enum NetError {
     /// The socket could not be bound.
     #[snafu(display("cannot bind {addr}"))]
     Bind {
-        /// Address asked for.
+        /// The requested address.
         addr: SocketAddr,
         source: Cause,
     },
-    /// No connection to the peer: the peer is down, elsewhere, busy, or does not serve yet.
+    /// Could not connect: the peer is down, has moved, is busy, or is not serving yet.
     #[snafu(display("peer {} is unreachable", peer.addr))]
     Unreachable { peer: PeerAddr, source: Cause },
-    /// The peer answers and does not admit this process for this purpose.
+    /// The peer is reachable but refused to admit this process for this purpose.
     #[snafu(display("peer {} refused: {reason}", peer.addr))]
     Refused {
         peer: PeerAddr,
-        /// The peer's own words.
+        /// The reason given by the peer.
         reason: String,
     },
     /// No reply within the deadline.
@@ -45,7 +45,7 @@ pub enum NetError {
         /// True if the request had left this process.
         sent: bool,
     },
-    /// The connection ended before the reply came.
+    /// The connection was lost before the reply arrived.
     #[snafu(display("connection to {} was lost", peer.addr))]
     ConnectionLost {
         peer: PeerAddr,
@@ -53,22 +53,22 @@ pub enum NetError {
         sent: bool,
         source: Cause,
     },
-    /// The peer's bytes are no frames; the connection was closed.
+    /// The peer sent a malformed frame, and the connection was closed.
     #[snafu(display("peer {} does not keep to the protocol", peer.addr))]
     Malformed {
         peer: PeerAddr,
         /// True if the request had left this process.
         sent: bool,
-        /// The error in the bytes.
+        /// The decoding error.
         source: FrameError,
     },
-    /// The peer took the request and says that no reply will come.
+    /// The peer accepted the request but reported that it cannot reply.
     #[snafu(display("peer {} gave no reply: {cause}", peer.addr))]
     Unanswered { peer: PeerAddr, cause: NoReplyCause },
-    /// The request is larger than a frame may be.
+    /// The request exceeds the maximum frame size.
     #[snafu(display("request is {bytes} bytes, limit is {limit}"))]
     TooLarge {
-        /// Bytes of the body.
+        /// Body size in bytes.
         bytes: usize,
         /// [`BODY_BYTES_MAX`](crate::limits::BODY_BYTES_MAX).
         limit: usize,
@@ -78,17 +78,18 @@ pub enum NetError {
     Closed,
 }
 
-/// The reason why a peer that took a request sends no reply.
+/// The reason a peer did not reply to a request that it accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoReplyCause {
-    /// The reply is larger than a frame may be.
+    /// The reply exceeds the maximum frame size.
     ReplyTooLarge,
-    /// The handler ended without a reply.
+    /// The handler exited without replying.
     HandlerFailed,
 }
 
 impl NetError {
-    /// Returns true if the peer may have executed the request. `false` is certain: it never will.
+    /// Returns true if the peer may have executed the request. If false, it never did and never
+    /// will.
     pub fn is_ambiguous(&self) -> bool {
         match self {
             Self::Bind { .. } | Self::Unreachable { .. } | Self::Refused { .. } => false,
@@ -110,7 +111,7 @@ impl NoReplyCause {
         }
     }
 
-    /// A code of a later version says as little as `HandlerFailed` does.
+    /// Unknown codes from newer versions are treated as `HandlerFailed`.
     pub(crate) fn from_body(body: &[u8]) -> Self {
         match body {
             [1] => Self::ReplyTooLarge,

@@ -1,16 +1,16 @@
-//! Frames: the form of requests and replies on a stream of bytes.
+//! Frames: the wire format of requests and replies on a byte stream.
 //!
 //! ```text
-//! | length u32 | id u64 | kind u8 | body ...        |   big endian; length counts the bytes after it
+//! | length u32 | id u64 | kind u8 | body ... |   big endian; length excludes its own 4 bytes
 //! ```
 //!
-//! A dialling peer sends `Hello` (body: one purpose byte) and gets `Welcome`, or its connection is
-//! closed with the reason. Then `Request`s flow one way, a `Response` or `Failure` with the same id
-//! back, in any order.
+//! The dialing peer sends `Hello` (body: one purpose byte) and receives `Welcome`, or the
+//! connection is closed with a reason. Each subsequent `Request` gets a `Response` or `Failure`
+//! with the same id, in any order.
 //!
-//! Many frames go into one write ([`encode_frames`]) and come out of one read ([`FrameDecoder`]).
-//! A body is a slice of the block that it was read into. The decoder takes bytes in any portions. It
-//! never allocates much more than it has received, for any length that a header claims.
+//! Multiple frames share a single write ([`encode_frames`]) or read ([`FrameDecoder`]). A body is a
+//! slice of its read buffer. The decoder accepts chunks of any size and never allocates much more
+//! than it has received, regardless of the length that a header declares.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use snafu::{OptionExt, Snafu, ensure};
@@ -22,60 +22,60 @@ const LENGTH_BYTES: usize = 4;
 /// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Chosen by the asking peer, repeated by the answering one; 0 in hello and welcome.
+    /// Chosen by the requester and echoed by the responder; 0 in hello and welcome.
     pub id: u64,
-    /// The meaning of the body.
+    /// Determines how the body is interpreted.
     pub kind: FrameKind,
-    /// The bytes carried.
+    /// The payload.
     pub body: Bytes,
 }
 
-/// The content of a frame. The numbers are the wire's.
+/// The frame type. The discriminants are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// First frame of the dialling peer; its body is a purpose byte.
+    /// First frame from the dialing peer; its body is a purpose byte.
     Hello = 1,
-    /// First frame of the answering peer; no body. Requests may follow.
+    /// First frame from the accepting peer; it has no body. Requests may follow.
     Welcome = 2,
     Request = 3,
-    /// The reply to it.
+    /// The reply to a request.
     Response = 4,
-    /// No reply will come; the body is a byte with the reason.
+    /// No reply will be sent; the body is a one-byte reason code.
     Failure = 5,
 }
 
-/// Bytes that are no frames. The stream cannot go on after one.
+/// A malformed frame. The stream is unusable afterward.
 #[derive(Debug, Snafu, Clone, PartialEq, Eq)]
 #[snafu(visibility(pub(crate)))]
 pub enum FrameError {
-    /// The header claims more than the limit.
+    /// The declared length exceeds the limit.
     #[snafu(display("frame is {bytes} bytes, limit is {limit}"))]
     TooLong {
-        /// Bytes claimed, length word included.
+        /// Declared size, including the length field.
         bytes: usize,
         /// The limit at this point of the stream.
         limit: usize,
     },
-    /// The header claims less than a header.
+    /// The declared length is shorter than a header.
     #[snafu(display("frame is {bytes} bytes, shorter than its header"))]
     TooShort {
-        /// Bytes claimed, length word included.
+        /// Declared size, including the length field.
         bytes: usize,
     },
-    /// No kind has this number.
+    /// The frame kind is unknown.
     #[snafu(display("frame kind {kind} is unknown"))]
     UnknownKind {
         /// The byte found.
         kind: u8,
     },
-    /// The kind exists and does not belong at this place.
+    /// The frame kind is valid but unexpected at this point.
     #[snafu(display("frame {kind:?} is out of place"))]
     OutOfPlace {
         /// The kind found.
         kind: FrameKind,
     },
-    /// The hello names no purpose, or one that the negotiated protocol does not carry.
+    /// The hello has no valid purpose, or one that the negotiated protocol does not support.
     #[snafu(display("hello names no purpose of this protocol"))]
     Purpose,
 }
@@ -87,7 +87,7 @@ pub struct FrameDecoder {
     frame_bytes_max: usize,
 }
 
-/// Encodes frames for one write: small ones side by side, large bodies as chunks of their own.
+/// Encodes frames for one write. Small frames are coalesced; large bodies get separate chunks.
 pub fn encode_frames(frames: impl IntoIterator<Item = Frame>) -> Vec<Bytes> {
     let mut chunks = Vec::new();
     let mut small = BytesMut::with_capacity(READ_BYTES);
@@ -115,13 +115,13 @@ impl FrameDecoder {
         Self { buffer: BytesMut::new(), frame_bytes_max }
     }
 
-    /// Changes the limit for the frames not yet taken out.
+    /// Changes the limit for frames that have not been decoded yet.
     pub fn set_limit(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Returns the buffer to append the next bytes of the stream to, with some room reserved. The room
-    /// doubles with the bytes that arrived of a large frame, so a claim alone costs nothing.
+    /// Returns the buffer for incoming bytes, with spare capacity reserved. Capacity doubles as a
+    /// large frame arrives, so merely declaring a large length costs no memory.
     pub fn space(&mut self) -> &mut BytesMut {
         let claimed = self.length().unwrap_or(0).min(self.frame_bytes_max);
         let missing = claimed.saturating_sub(self.buffer.len());
@@ -130,7 +130,7 @@ impl FrameDecoder {
         &mut self.buffer
     }
 
-    /// Takes out the next complete frame; `None` until more bytes come.
+    /// Returns the next complete frame, or `None` if more bytes are needed.
     #[expect(clippy::should_implement_trait, reason = "fallible, and more bytes may come later")]
     pub fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         let Some(bytes) = self.length() else {
@@ -153,7 +153,7 @@ impl FrameDecoder {
         Ok(Some(Frame { id, kind, body }))
     }
 
-    /// Returns the bytes of the frame at the front, its length word included, once that word arrived.
+    /// Returns the size of the next frame, including the length field, once that field has arrived.
     fn length(&self) -> Option<usize> {
         let word = self.buffer.first_chunk::<LENGTH_BYTES>()?;
         Some(LENGTH_BYTES + u32::from_be_bytes(*word) as usize)
@@ -188,7 +188,7 @@ mod tests {
         encode_frames(frames.iter().cloned()).concat()
     }
 
-    /// Feeds `bytes` in portions of `step` and returns the frames.
+    /// Feeds `bytes` in chunks of size `step` and returns the frames.
     fn decode(bytes: &[u8], step: usize) -> Result<Vec<Frame>, FrameError> {
         let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
         let mut frames = Vec::new();

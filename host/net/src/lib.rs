@@ -1,24 +1,25 @@
-//! aspen-net: all traffic of Aspen, between nodes and from clients.
+//! aspen-net: the transport for all node-to-node and client traffic.
 //!
-//! Promises that a request reaches exactly the peer that holds the named key, or fails within its
-//! deadline. The error says if the peer may have executed the request. Slow, huge or broken frames of
-//! one peer harm no other peer. Every queue and buffer has a limit in [`limits`].
+//! Guarantees that a request either reaches the peer that holds the given key or fails within its
+//! deadline. Errors report whether the peer may have executed the request. Slow, oversized or
+//! malformed frames from one peer do not affect others. Every queue and buffer has a limit in
+//! [`limits`].
 //!
-//! One QUIC connection with one framed, multiplexed stream per peer and purpose (Raft, snapshots, clients)
-//! keeps bulk from delaying a heartbeat. Admission happens once per connection, by key, before any
-//! request; the refusal carries the reason.
+//! Each peer and purpose (Raft, snapshots, clients) has its own QUIC connection with one framed,
+//! multiplexed stream, so bulk transfers do not delay heartbeats. Peers are admitted by key, once
+//! per connection and before any request. A rejection includes the reason.
 //!
-//! Leaves out the meaning of bodies, retries and routing (`aspen-node` and `aspen-client`).
+//! Out of scope: message contents, retries and routing (`aspen-node` and `aspen-client`).
 //!
-//! Start reading at [`Transport`] and [`Handler`]: the first asks a peer, the second answers one.
+//! Start reading at [`Transport`], which sends requests, and [`Handler`], which serves them.
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
-//! - `limits`: sizes and times, of the wire and of one process
-//! - `backoff`: the doubling pause between attempts
-//! - `pool`: slots of which each tenant has a share
-//! - `address`, `peer`, `secret`, `ticket`: the identity and the address of a peer, and the text that leads
-//!   to a cluster
-//! - `frame`, `error`, `transport`: the terms that every transport shares, the simulator's too
+//! Modules in dependency order; each may import only earlier ones:
+//! - `limits`: protocol and per-process size limits and timeouts
+//! - `backoff`: exponential backoff between retries
+//! - `pool`: a slot pool with per-tenant shares
+//! - `address`, `peer`, `secret`, `ticket`: peer identities and addresses, and the cluster
+//!   connection string
+//! - `frame`, `error`, `transport`: types shared by all transports, including the simulator's
 //! - `quic`: the transport on real sockets, [`IrohTransport`]
 
 pub mod limits;

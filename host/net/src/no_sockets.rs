@@ -1,8 +1,8 @@
-//! The place of the transport on real sockets in the simulation, which has no sockets.
+//! A stub that replaces the socket transport in the simulator, which has no sockets.
 //!
-//! Promises that nothing of it can exist: binding fails, so the rest is never called. With it, the
-//! client compiles for the simulation as it is, and iroh is not compiled at all.
-//! Leaves out `serve`, which only servers call. The transport itself is in `quic.rs`.
+//! Guarantees that it is never instantiated: binding fails, so no other method is called. The stub
+//! allows the client to compile unchanged for the simulator, without iroh. Out of scope: `serve`,
+//! which only servers call. The real transport is in `quic.rs`.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ pub struct IrohConfig {
     pub bind: SocketAddr,
 }
 
-/// A transport that does not exist.
+/// A transport that cannot be instantiated.
 #[derive(Debug)]
 pub enum IrohTransport {}
 

@@ -1,10 +1,11 @@
 //! The identity of a peer and the address that it listens on.
 //!
-//! A [`PeerId`] is an ed25519 public key: a peer that answers under it has proved to hold the secret.
-//! A [`PeerAddr`] adds the address of the peer. A wrong address leads to no peer or to another peer,
-//! never to an impostor. Text form: 64 hex digits, and `hex@127.0.0.1:4000` or `hex@n1.example:4000`.
+//! A [`PeerId`] is an ed25519 public key, and a connected peer has proved that it holds the secret
+//! key. A [`PeerAddr`] adds the network address. A wrong address can cause a connection failure,
+//! but never allows impersonation. Text format: 64 hex digits, and `hex@127.0.0.1:4000` or
+//! `hex@n1.example:4000`.
 //!
-//! Any 32 bytes make a `PeerId`; bytes that are no point of the curve are found when dialling.
+//! Any 32 bytes are accepted as a `PeerId`; invalid curve points are detected when dialing.
 
 use std::{fmt, str::FromStr};
 
@@ -27,19 +28,19 @@ pub struct PeerAddr {
     pub addr: Address,
 }
 
-/// A text that is no `PeerId` or `PeerAddr`.
+/// The string is not a valid `PeerId` or `PeerAddr`.
 #[derive(Snafu, Clone, PartialEq, Eq)]
 pub enum PeerParseError {
     /// The identity is not 64 hex digits.
     #[snafu(display("a peer id is 64 hex digits, this has {chars} characters or others than hex"))]
     Id {
-        /// Characters given.
+        /// Length of the input in characters.
         chars: usize,
     },
-    /// No `@` stands between identity and address.
+    /// The `@` between the identity and the address is missing.
     #[snafu(display("a peer address is written id@host:port, there is no @"))]
     Separator,
-    /// The part behind `@` is no address.
+    /// The part after `@` is not a valid address.
     #[snafu(display("behind the @: {source}"), context(false))]
     Addr { source: AddressError },
 }
@@ -47,7 +48,7 @@ pub enum PeerParseError {
 debug_is_text!(PeerParseError);
 
 impl PeerId {
-    /// Takes the 32 bytes of a public key.
+    /// Creates an id from the 32 bytes of a public key.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -124,7 +125,7 @@ mod tests {
             assert_eq!(text.parse::<PeerAddr>().unwrap_err().to_string(), expect, "{text:?}");
         };
         check(HEX, "a peer address is written id@host:port, there is no @");
-        let no_port = "behind the @: \"localhost\" is no address (ip:port or name:port)";
+        let no_port = "behind the @: \"localhost\" is not an address (ip:port or name:port)";
         check(&format!("{HEX}@localhost"), no_port);
         check("@1.2.3.4:5", "a peer id is 64 hex digits, this has 0 characters or others than hex");
         check(

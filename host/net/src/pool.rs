@@ -1,7 +1,7 @@
 //! [`SharedPool`]: a bounded number of slots on one node, with a share for each tenant.
 //!
-//! Guarantees that the check and the taking of a slot are one step, and that a dropped slot is
-//! returned. The rule for shares is [`aspen_core::access::is_within_share`].
+//! Guarantees that checking for and acquiring a slot is atomic, and that dropping a slot releases
+//! it. Shares are defined by [`aspen_core::access::is_within_share`].
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -27,7 +27,7 @@ impl SharedPool {
         SharedPool { capacity, held: Arc::default() }
     }
 
-    /// Takes a slot, unless `owner` has its whole share or only the reserve is left.
+    /// Acquires a slot, unless `owner` has used up its share or only the reserve is left.
     pub fn take(&self, owner: Owner) -> Option<PoolSlot> {
         self.take_if(owner, |held| held.admits(owner, 1, self.capacity))
     }

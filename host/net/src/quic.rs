@@ -1,17 +1,17 @@
-//! The transport on real sockets: QUIC by iroh, one UDP socket per process for each family of addresses.
+//! The socket transport: QUIC via iroh, with one UDP socket per process and address family.
 //!
 //! ```text
-//! request -> links (one per peer, address, purpose) -> link: calls waiting, outbox -> writer ~~~>
+//! request -> links (per peer, address, purpose) -> link: pending calls, outbox -> writer ~~~>
 //!                                                                                           |
-//! reply   <- caller <- calls waiting <- reader <~~~ writer <- outbox <- task per request <- reader
+//! reply <- caller <- pending calls <- reader <~~~ writer <- outbox <- task per request <- reader
 //! ```
 //!
-//! Keeps the promises of [`Transport`]. `close` leaves no task, socket or connection behind. Relays,
-//! discovery, hole punching and port mapping are off: packets go only to peers that were named. Every
-//! task belongs to a set that ends with its owner.
+//! Provides the guarantees of [`Transport`]. `close` leaves no task, socket or connection behind.
+//! Relays, discovery, hole punching and port mapping are disabled, so packets are sent only to
+//! explicitly named peers. Every task belongs to a set that terminates with its owner.
 //!
-//! `dial` and `link` are the asking end, `accept` and `serve` the answering one, `endpoint` the
-//! settings. The transport runs on real tokio only and never inside the simulator.
+//! `dial` and `link` implement the client side, `accept` and `serve` the server side, and
+//! `endpoint` the configuration. The transport runs only on real tokio, never in the simulator.
 
 mod close;
 mod endpoint;
@@ -67,14 +67,14 @@ pub struct IrohTransport {
     core: Arc<Core>,
 }
 
-/// The asking end, shared with requests under way.
+/// Client-side state, shared with in-flight requests.
 #[derive(Debug)]
 struct Core {
     links: Arc<Links>,
     running: Mutex<Option<LiveSocket>>,
 }
 
-/// The parts that `close` takes away.
+/// The resources that `close` releases.
 #[derive(Debug)]
 struct LiveSocket {
     endpoint: Endpoint,
@@ -87,7 +87,7 @@ impl IrohTransport {
     ///
     /// Must be called within a tokio runtime; all tasks of the transport run there.
     pub fn bind(config: IrohConfig) -> BoxFuture<Result<Arc<Self>, NetError>> {
-        // Boxed, so that this crate alone compiles it, and not each program again.
+        // Boxed so that it is compiled once in this crate, not in every binary.
         Box::pin(Self::bind_endpoint(config))
     }
 
@@ -106,7 +106,7 @@ impl IrohTransport {
         Ok(Arc::new(Self { local, sockets, handler, core: Arc::new(Core { links, running }) }))
     }
 
-    /// Lets peers in and answers them through `handler`; without effect once closed.
+    /// Accepts peers and passes their requests to `handler`. Does nothing once closed.
     ///
     /// Called once: a second handler is a bug and panics.
     pub fn serve(&self, handler: Arc<dyn Handler>) {
@@ -116,7 +116,7 @@ impl IrohTransport {
         }
     }
 
-    /// Stops accepting, closes every connection, ends every task and frees the socket.
+    /// Stops accepting, closes all connections, stops all tasks and releases the socket.
     ///
     /// Requests in flight fail as `ConnectionLost`, later ones as `Closed`.
     pub fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
@@ -129,10 +129,10 @@ impl IrohTransport {
         let Some(LiveSocket { endpoint, mut tasks, .. }) = running else {
             return;
         };
-        // Ends every connection, and with it the tasks that wait for it.
+        // Closes every connection, which stops the tasks waiting on it.
         endpoint.close().await;
         let ended = async { while tasks.join_next().await.is_some() {} };
-        // The tasks left have no connection yet, or a handler that does not come back.
+        // The remaining tasks are not yet connected or are stuck in a handler.
         let _ = timeout(CLOSE_GRACE, ended).await;
         tasks.shutdown().await;
         drop(endpoint);
@@ -197,8 +197,8 @@ impl Core {
     }
 }
 
-/// Waits until `addr` can be bound again. iroh lets go of its socket in a task of its own, a moment
-/// after its last handle. A process that closes in order to start again must not meet the old socket.
+/// Waits until `addr` can be bound again. iroh releases its socket in a separate task, shortly
+/// after the last handle is dropped. A restart must not find the old socket still bound.
 async fn socket_freed(addr: SocketAddr) {
     while UdpSocket::bind(addr).is_err() {
         sleep(SOCKET_POLL_INTERVAL).await;

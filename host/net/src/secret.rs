@@ -41,7 +41,8 @@ impl Secret {
 }
 
 impl PeerId {
-    /// Returns true if the holder of this key made the signature of the message. Weak keys sign nothing.
+    /// Returns true if the holder of this key made the signature of the message. Weak keys sign
+    /// nothing.
     pub fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         let key = VerifyingKey::from_bytes(self.as_bytes());
         key.and_then(|key| key.verify_strict(message, &Signature::from_slice(signature)?)).is_ok()

@@ -1,15 +1,15 @@
-//! A ticket: one line of text with the way to a cluster, and perhaps the right to enter it.
+//! A ticket: one line of text with a cluster's addresses and, optionally, a credential.
 //!
 //! ```text
 //! aspen1 + base32( version u8 | postcard(cluster, nodes, secret) | checksum u32 )
 //! ```
 //!
-//! base32 is RFC 4648's without padding, written in lower case and read in any. The checksum is
-//! the low half of seahash over version and body, big endian; its place holds for every text that
-//! begins with `aspen1`, so that a damaged ticket is never taken for one of a newer version.
+//! The encoding is unpadded base32 (RFC 4648), written in lowercase and parsed in either case. The
+//! checksum is the low half of the SeaHash of version and body, big-endian. Its position is the
+//! same in all versions, so a corrupt ticket is never mistaken for a newer one.
 //!
-//! Promises that a ticket is read as it was written. Leaves out proof of its author. A ticket with
-//! a secret *is* the right to enter: `Debug` hides the secret, the text shows it.
+//! Guarantees that corruption is detected. Out of scope: authenticating the issuer. A ticket with a
+//! secret is a credential: `Debug` hides the secret, but the text form includes it.
 
 use std::{fmt, str::FromStr};
 
@@ -25,7 +25,7 @@ use crate::secret::Secret;
 const PREFIX: &str = "aspen1";
 const VERSION: u8 = 1;
 
-/// The way to a cluster.
+/// The information needed to connect to a cluster.
 ///
 /// Invariant: 1 to [`TICKET_NODES_MAX`] nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Ticket {
     secret: Option<Secret>,
 }
 
-/// A text that is no ticket, or content that fits in none.
+/// An error in parsing or creating a ticket.
 #[derive(Snafu, Clone, PartialEq, Eq)]
 pub enum TicketError {
     /// The text does not begin with `aspen1`.
@@ -49,19 +49,19 @@ pub enum TicketError {
         /// [`TICKET_BYTES_MAX`].
         limit: usize,
     },
-    /// The text contains something else than base32, or was cut within a character group.
-    #[snafu(display("ticket is damaged or cut: no base32"))]
+    /// The text is not base32, or is truncated within a character group.
+    #[snafu(display("ticket is corrupt or cut: no base32"))]
     Encoding {
         /// The place and the reason.
         source: DecodeError,
     },
     /// Bytes are missing or changed.
-    #[snafu(display("ticket is damaged or cut: wrong checksum"))]
+    #[snafu(display("ticket is corrupt or cut: wrong checksum"))]
     Checksum,
     /// The ticket was written by a version of Aspen that this one does not know.
-    #[snafu(display("ticket has version {version}, this program reads {VERSION}"))]
+    #[snafu(display("ticket has version {version}, this binary reads {VERSION}"))]
     Version { version: u8 },
-    /// The checksum is right and the content is not: the program that wrote it has a defect.
+    /// The checksum is right and the content is not: the program that wrote it has a bug.
     #[snafu(display("ticket has no valid content"))]
     Content { source: postcard::Error },
     /// The ticket names no node or too many.
@@ -98,12 +98,12 @@ impl Ticket {
         self.cluster
     }
 
-    /// Returns the nodes to begin with.
+    /// Returns the seed nodes.
     pub fn nodes(&self) -> &[PeerAddr] {
         &self.nodes
     }
 
-    /// Returns the secret to enter with, if the ticket grants one.
+    /// Returns the client's secret key, if the ticket has one.
     pub fn secret(&self) -> Option<&Secret> {
         self.secret.as_ref()
     }
@@ -236,7 +236,7 @@ mod tests {
 
     fn any_ticket() -> impl Strategy<Value = Ticket> {
         let node = (any::<[u8; 32]>(), any::<SocketAddr>()).prop_map(|(id, mut addr)| {
-            // Scope and flow have no place in a ticket.
+            // A ticket does not store the IPv6 scope ID or flow label.
             if let SocketAddr::V6(v6) = &mut addr {
                 v6.set_scope_id(0);
                 v6.set_flowinfo(0);

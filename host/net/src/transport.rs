@@ -1,11 +1,11 @@
-//! The network as node and client see it: ask a peer, answer a peer.
+//! The network interface of nodes and clients: sending and handling requests.
 //!
 //! Implementations in this repository: [`IrohTransport`](crate::IrohTransport) on real sockets, the
 //! embedded node's inside one process, and the simulator's in the tests package. The node's
 //! `MemberTransport` wraps one of them and looks up the addresses of members. All promise the same.
-//! A request is delivered at most once, to the holder of the key. Replies come in any order. No caller
-//! waits longer than the deadline. [`NetError::is_ambiguous`](crate::NetError::is_ambiguous) is false
-//! only when certain.
+//! A request is delivered at most once, to the holder of the key. Replies come in any order. No
+//! caller waits longer than the deadline. [`NetError::is_ambiguous`](crate::NetError::is_ambiguous)
+//! is false only when certain.
 
 use std::{net::IpAddr, pin::Pin, time::Duration};
 
@@ -25,8 +25,8 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Asks `to` and waits for its reply, connecting first if need be.
     ///
-    /// Dropping the future gives the request up; the peer may execute it nevertheless. The reply
-    /// is a slice of a larger block: a caller that keeps a small reply for long copies it.
+    /// Dropping the future cancels the request, but the peer may still execute it. The reply is a
+    /// slice of a larger buffer, so copy a small reply before retaining it.
     fn request(
         &self,
         to: &PeerAddr,
@@ -35,19 +35,21 @@ pub trait Transport: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>>;
 
-    /// Returns the peers that have closed a connection in good order since the last call: they stop, and
-    /// a request to one of them would wait in vain. A transport without connections knows none.
+    /// Returns the peers that have closed a connection gracefully since the last call. They are
+    /// shutting down, so requests to them would time out. Empty for a connectionless transport.
     fn left(&self) -> Vec<PeerAddr>;
 
-    /// Returns a number that grows with each packet from a peer, acknowledgements included: a peer that lives sends
-    /// one at least every [`KEEP_ALIVE_INTERVAL`](crate::limits::KEEP_ALIVE_INTERVAL). Always 0 for a transport that
+    /// Returns a number that grows with each packet from a peer, acknowledgements included: a peer
+    /// that lives sends one at least every
+    /// [`KEEP_ALIVE_INTERVAL`](crate::limits::KEEP_ALIVE_INTERVAL). Always 0 for a transport that
     /// does not count.
     fn packets_from(&self, _peer: &PeerAddr, _purpose: Purpose) -> u64 {
         0
     }
 
-    /// Returns the smoothed time from a packet to its acknowledgement (RFC 9002, section 5.3); queues at both ends count.
-    /// Zero without a connection, and for a transport that does not measure.
+    /// Returns the smoothed time from a packet to its acknowledgement (RFC 9002, section 5.3);
+    /// queues at both ends count. Zero without a connection, and for a transport that does not
+    /// measure.
     fn round_trip(&self, _peer: &PeerAddr, _purpose: Purpose) -> Duration {
         Duration::ZERO
     }
@@ -70,8 +72,9 @@ impl From<PeerId> for Origin {
 
 /// Answers requests of peers.
 pub trait Handler: Send + Sync + 'static {
-    /// Decides if `from` may ask for this purpose; called right after the handshake.
-    /// A connection for snapshots must be admitted for Raft first. The text gives the reason and is shown to the refused peer.
+    /// Decides if `from` may ask for this purpose; called right after the handshake. A connection
+    /// for snapshots must be admitted for Raft first. The text gives the reason and is shown to the
+    /// refused peer.
     fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String>;
 
     /// Returns the owner whose share the connections and requests of an admitted client count for.
@@ -79,22 +82,22 @@ pub trait Handler: Send + Sync + 'static {
         Owner::ADMIN
     }
 
-    /// Waits until an admitted peer must go: its connection ends then, with the requests under way. It may come again, and
-    /// is asked for anew.
+    /// Waits until an admitted peer must be disconnected, which cancels its requests in flight. If
+    /// it reconnects, it must be admitted again.
     fn dismissed(&self, _from: PeerId, _purpose: Purpose) -> BoxFuture<()> {
         Box::pin(std::future::pending())
     }
 
     /// Answers one request.
     ///
-    /// Each request runs as a task of its own. The task is dropped at its next await when the connection
-    /// ends or the transport closes: work that must be finished belongs elsewhere. A panic is answered
-    /// to the peer as [`NoReplyCause::HandlerFailed`](crate::NoReplyCause).
+    /// Each request runs as a task of its own. The task is dropped at its next await when the
+    /// connection ends or the transport closes: work that must be finished belongs elsewhere. A
+    /// panic is answered to the peer as [`NoReplyCause::HandlerFailed`](crate::NoReplyCause).
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
 }
 
-/// The use of a stream. Each peer and purpose has its own connection with one stream, so that
-/// bulk of one never delays another.
+/// The purpose of a stream. Each peer and purpose has its own connection with one stream, so bulk
+/// traffic never delays other traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Purpose {

@@ -1,5 +1,5 @@
-//! Faults of one peer harm no other peer: refusals, death and return, garbage. Real iroh on 127.0.0.1,
-//! and raw iroh endpoints for bytes that our own transport never sends.
+//! Faults of one peer harm no other peer: refusals, death and return, garbage. Real iroh on
+//! 127.0.0.1, and raw iroh endpoints for bytes that our own transport never sends.
 
 #![allow(
     clippy::unwrap_used,
@@ -40,10 +40,10 @@ async fn refusal_is_per_purpose_and_says_why() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn stranger_that_says_nothing_holds_no_place() {
+async fn unknown_key_that_says_nothing_holds_no_place() {
     let server = server(&Script::new(Some((Purpose::Client, "unknown")))).await;
-    let (stranger, alpn) = (raw(b"none").await, Purpose::Client.alpn());
-    let connection = stranger.connect(iroh_addr(server.local()), alpn).await.unwrap();
+    let (outsider, alpn) = (raw(b"none").await, Purpose::Client.alpn());
+    let connection = outsider.connect(iroh_addr(server.local()), alpn).await.unwrap();
     // A connection that waited for its hello would end as `Busy`.
     assert_eq!(
         CloseCode::of(&connection.closed().await),
@@ -100,7 +100,7 @@ async fn a_peer_that_closes_and_comes_back_is_reached_at_once() {
         let server = bind(secret.clone(), addr).await.unwrap();
         server.serve(Script::new(None));
         addr = server.local().addr.socket().unwrap();
-        // The first request may still meet the closed link; it is told so and goes again.
+        // The first request may still use the closed link; it fails and is retried.
         if let Err(error) = ask(&client, server.local(), Purpose::Client, b"x").await {
             assert!(matches!(error, NetError::ConnectionLost { .. }), "{error:?}");
         }

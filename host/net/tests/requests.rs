@@ -1,5 +1,5 @@
-//! A caller and a peer that answers: replies, in any number and order, or an error that says if the
-//! request left. Real iroh on 127.0.0.1.
+//! Request and response tests: any number of replies can arrive in any order, and an error reports
+//! whether the request was sent. Uses real iroh endpoints on 127.0.0.1.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +20,7 @@ use bytes::Bytes;
 use peers::{HANG, HUGE, PANIC, PLENTY, Script, ask, client, server};
 use tokio_real::task::JoinSet;
 
-/// A deadline that is meant to pass.
+/// A deadline that is expected to expire.
 const SOON: Duration = Duration::from_millis(300);
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
@@ -75,7 +75,7 @@ async fn a_connection_knows_its_round_trip() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_deadline_passes_and_the_stream_goes_on() {
+async fn a_deadline_passes_and_the_stream_continues() {
     let script = Script::new(None);
     let (server, client) = (server(&script).await, client().await);
     ask(&client, server.local(), Purpose::Client, b"connect").await.unwrap();
@@ -126,16 +126,17 @@ async fn dropped_requests_free_their_places() {
     let all = REQUESTS_IN_FLIGHT_MAX as u32;
     script.hanging.acquire_many(all).await.unwrap().forget();
 
-    // All places here are taken: one more waits for its turn and does not leave.
+    // All local slots are in use, so the next request is queued and not sent.
     let error = ask_soon().await.unwrap_err();
     assert!(matches!(error, NetError::Deadline { sent: false, .. }), "{error:?}");
     assert!(!error.is_ambiguous());
 
-    // Given up, they make room here. The peer still works on them, so there is no reply yet.
+    // Canceling the requests frees the local slots. The peer is still processing them, so there is
+    // no reply yet.
     requests.shutdown().await;
     let error = ask_soon().await.unwrap_err();
     assert!(matches!(error, NetError::Deadline { sent: true, .. }), "{error:?}");
 
-    // Other streams of the same peer never noticed.
+    // Other streams to the same peer are unaffected.
     assert_eq!(ask(&client, to, Purpose::Raft, b"x").await.unwrap(), "x");
 }

@@ -1,4 +1,4 @@
-//! One tenant cannot take all connections of a node.
+//! A single tenant cannot exhaust a node's connections.
 
 #![cfg(not(madsim))]
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
@@ -15,7 +15,7 @@ use aspen_net::{
 use bytes::Bytes;
 use tokio_real as tokio;
 
-/// Admits everybody. All keys but that of the administrator are one tenant.
+/// Admits every peer. All keys except the administrator's belong to one tenant.
 struct OneTenant {
     admin: PeerId,
 }

@@ -1,12 +1,12 @@
-//! Admission control: calls of functions that take long wait before they run.
+//! Admission control: throttles calls to long-running functions.
 //!
-//! Promises that apply never depends on admission control: admission control decides when a call is
-//! proposed, by this node's clock, and nothing else. The other rooms use [`AdmissionControl`];
-//! the rules are in `rules.rs`, on doors (`door.rs`) and on the cost of functions (`costs.rs`).
+//! Guarantees that apply never depends on admission control, which only decides when a call is
+//! proposed, using the local clock. Other modules use [`AdmissionControl`]. The rules in `rules.rs`
+//! build on gates (`gate.rs`) and function costs (`costs.rs`).
 
 mod control;
 mod costs;
-mod door;
+mod gate;
 mod rules;
 
 pub use control::{AdmissionControl, Pass};

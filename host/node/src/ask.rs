@@ -1,9 +1,9 @@
-//! Asking the leader of a shard, on any node.
+//! Sends requests to a shard's leader from any node.
 //!
-//! Promises to go on until there is an answer or the time is over, also if the lead changes
-//! meanwhile or the replicas move. This node's own replica, the asked nodes and the placement map
-//! tell the leader. Leaves out the requests (`across`, `placement`, `views`) and the answers
-//! (`peer_requests/leader.rs`).
+//! Guarantees that a request is retried until it gets a response or times out, even if leadership
+//! changes or replicas move. The leader is discovered from the local replica, the contacted nodes
+//! and the placement map. Out of scope: the requests (`cross_shard`, `placement`, `views`) and
+//! their handlers (`peer_requests/leader.rs`).
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::context::NodeContext;
 use crate::limits::{ASK_AGAIN, ASK_ONE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest, parse_address};
 
-/// Asks a shard's leader, wherever it is, until it answers or the time is over.
-/// Boxed, for a leader may have to ask in order to answer.
+/// Sends a request to a shard's leader, retrying until it responds or the request times out. The
+/// future is boxed because the leader's handler may call this function recursively.
 pub fn ask(
     node: &NodeContext,
     shard: ShardId,
@@ -62,9 +62,9 @@ async fn ask_until(
     None
 }
 
-/// Returns the address to ask in this turn: the leader that this node's own replica knows, or a replica
-/// of the placement map. The two alternate, for the own replica's knowledge may be old; without an
-/// own replica the replicas of the map take turns.
+/// Returns the address for this attempt. Alternates between the leader known to the local replica,
+/// which may be stale, and a replica from the placement map. Without a local replica, cycles
+/// through the replicas in the map.
 fn address_to_ask(node: &NodeContext, shard: ShardId, turn: usize) -> Option<String> {
     let here = node.replica(shard);
     let leader = here.as_ref().and_then(|replica| replica.leader_address());

@@ -1,17 +1,18 @@
-//! Who may do what: this node's copy of the access list, its changes, and the check of each request.
+//! Authorization: the local copy of the access list, changes to the list, and request checks.
 //!
 //! ```text
-//! admin           n1 (asked)              system group      n2 answers       n3 is cut off
-//! remove till --> the list without till ->  committed  ---> has the list     has the old list
-//!                 does each node have it?                   till's requests  for 10 s at most, then
-//!                 n2 yes, n3 silent: 11 s                   are over: yes    n3 serves no client
+//! admin           n1 (contacted)          system group      n2 (reachable)   n3 (partitioned)
+//! remove till --> the list without till ->  committed  ---> has the list     uses the old list
+//!                 does each node have it?                   till's requests  for at most 10 s,
+//!                 n2 yes, n3 silent: 11 s                   finished: yes    then rejects clients
 //!             <-- done: no node serves till
 //! ```
 //!
-//! The check reads only the copy, so a request costs no message. Apply reads only what the entry records, so
-//! replicas cannot differ over them. Promises that there is one door: [`serve`](crate::requests) asks here for every request
-//! of a client, before the request does anything and again before the answer leaves. Leaves out which permission a request
-//! needs (`aspen_core::authorize`).
+//! The check reads only the local copy, so it needs no network messages. Apply reads only what the
+//! entry records, so replicas cannot diverge. Guarantees a single enforcement point:
+//! [`serve`](crate::requests) checks every client request here, before executing it and again
+//! before sending the response. Out of scope: which permission a request needs
+//! (`aspen_core::authorize`).
 
 pub mod audit;
 pub mod budgets;

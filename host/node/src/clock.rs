@@ -1,25 +1,25 @@
-//! Time for entries: this machine's clock, held near the clocks of the other nodes, and never behind entry
-//! time.
+//! Entry timestamps: the machine's clock, clamped to remain close to the other nodes' clocks and
+//! never behind entry time.
 //!
 //! ```text
-//! machine's clock  12:00:00   12:00:01   13:00:02 (wrong)   12:00:03
-//! node's clock     12:00:00   12:00:01   12:00:03           12:00:03    at most 1 s from the median of the nodes
-//! shard's clock    12:00:00   12:00:01   12:00:03           12:00:03    never behind the shard's entries
+//! machine clock  12:00:00  12:00:01  13:00:02 (wrong)  12:00:03
+//! node clock     12:00:00  12:00:01  12:00:03          12:00:03  within 1 s of the nodes' median
+//! shard clock    12:00:00  12:00:01  12:00:03          12:00:03  never behind the shard's entries
 //! ```
 //!
-//! [`NodeClock`] promises that a wrong clock on one node moves no shard's time by more than
-//! [`CLOCK_OFF_MAX`], as long as a majority of the nodes has a right clock. A node alone has nothing to
-//! compare with. [`ShardClock`] promises that time goes on in a shard whose entries are ahead of all clocks:
-//! it then runs a sixteenth slower than usual, until the clocks have caught up.
+//! [`NodeClock`] guarantees that a faulty clock on one node cannot shift a shard's time by more
+//! than [`CLOCK_OFF_MAX`], as long as a majority of nodes have accurate clocks. A single node has
+//! nothing to compare against. [`ShardClock`] guarantees that time still advances in a shard whose
+//! entries are ahead of all clocks: it runs one sixteenth slower until the clocks catch up.
 //!
-//! Leaves out asking the other nodes (`periodic/clocks.rs`). No outcome depends on these clocks: entries
-//! carry the time.
+//! Out of scope: polling the other nodes (`periodic/clocks.rs`). Outcomes never depend on these
+//! clocks, because each entry carries its timestamp.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::Timestamp;
 use tokio::time::Instant;
 
@@ -29,55 +29,55 @@ use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_OFF_MAX, CLOCK_SLOWER};
 /// The clock of a node.
 pub struct NodeClock {
     machine: Clock,
-    /// The median of the nodes' clocks, and the time when the node asked for them.
+    /// The median of the nodes' clocks, and when they were sampled.
     median: Mutex<Option<(u64, Instant)>>,
     is_known: AtomicBool,
 }
 
 impl NodeClock {
-    /// Makes the clock of a node that knows no other clock yet.
+    /// Creates a node clock with no samples from other nodes yet.
     pub fn new(machine: Clock) -> NodeClock {
         NodeClock { machine, median: Mutex::default(), is_known: AtomicBool::new(false) }
     }
 
-    /// Returns the machine's own time, in milliseconds since 1970: for the other nodes.
+    /// Returns the unadjusted time reported to other nodes, in milliseconds since the Unix epoch.
     pub fn machine_ms(&self) -> u64 {
         self.machine.now_ms()
     }
 
-    /// Returns the time for entries, in milliseconds since 1970.
+    /// Returns the timestamp for new entries, in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> u64 {
         let (own, off) = (self.machine_ms(), CLOCK_OFF_MAX.as_millis() as u64);
         match self.median_ms() {
-            Some(median) if !is_planted(Defect::UnboundedStamp) => {
+            Some(median) if !is_injected(Bug::UnboundedStamp) => {
                 own.clamp(median.saturating_sub(off), median.saturating_add(off))
             }
             _ => own,
         }
     }
 
-    /// Takes the clocks of other nodes, as of now. Changes nothing unless these and the own clock are a
-    /// majority of `replicas`.
+    /// Records current clock readings from other nodes. Has no effect unless those nodes and this
+    /// one form a majority of `replicas`.
     pub fn compare(&self, others: &[u64], replicas: usize) {
         let mut clocks = [others, &[self.machine_ms()]].concat();
         if clocks.len() <= replicas / 2 {
             return;
         }
         clocks.sort_unstable();
-        // Of an even number the earlier one in the middle: time may be late, but not early.
+        // With an even count, use the lower median: time may lag but must not run ahead.
         let median = clocks[(clocks.len() - 1) / 2];
         self.is_known.store(true, Ordering::Relaxed);
         *self.median.lock().expect("no panic while the lock is held") =
             (!others.is_empty()).then(|| (median, Instant::now()));
     }
 
-    /// Returns true if the clocks of a majority were known once since the start.
+    /// Returns true if a majority of the clocks have been sampled since startup.
     pub fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
     }
 
-    /// Returns the milliseconds that the machine's clock is ahead of the nodes' median, if that is more than
-    /// entries bear; negative if it is behind.
+    /// Returns the machine clock's offset from the nodes' median in milliseconds, if it exceeds the
+    /// skew allowed for entries. The offset is negative if the clock is behind.
     pub fn off_ms(&self) -> Option<i64> {
         let off = self.machine_ms() as i64 - self.median_ms()? as i64;
         (off.unsigned_abs() > CLOCK_OFF_MAX.as_millis() as u64).then_some(off)
@@ -92,7 +92,7 @@ impl NodeClock {
 /// The clock of a shard on a node.
 pub struct ShardClock {
     node: Arc<NodeClock>,
-    /// An entry time, and the time when this node first knew it.
+    /// An entry timestamp, and when this node first saw it.
     seen: Mutex<Option<(Timestamp, Instant)>>,
 }
 
@@ -102,31 +102,34 @@ impl ShardClock {
         time.get().saturating_sub(self.node.now_ms())
     }
 
-    /// Makes the clock of a replica.
+    /// Creates a replica's clock.
     pub fn new(node: Arc<NodeClock>) -> ShardClock {
         ShardClock { node, seen: Mutex::default() }
     }
 
-    /// Returns the time of an entry that is made now, after one of time `last`.
+    /// Returns the timestamp for a new entry, given the previous entry's timestamp `last`.
     pub fn now(&self, last: Timestamp) -> Timestamp {
         let mut seen = self.seen.lock().expect("no panic while the lock is held");
-        let goes_on = |(time, at): (Timestamp, Instant)| {
+        let continues = |(time, at): (Timestamp, Instant)| {
             let passed = self.node.machine.passed_ms(at);
             time.after(passed - passed / CLOCK_SLOWER)
         };
-        let mut now = seen.map_or(last, goes_on);
-        // An entry of this very clock is not ahead of it, though it is seen later than it was made.
+        let mut now = seen.map_or(last, continues);
+        // An entry stamped by this clock is never ahead of it, although it is observed after a
+        // delay.
         if seen.is_none() || last > now {
             (*seen, now) = (Some((last, Instant::now())), last);
         }
         now.max(Timestamp::new(self.node.now_ms()))
     }
 
-    /// Lets no entry after one of time `last` be before `time`, which a client sent, if that is at
-    /// most `allowance` ahead of the node's clock. Otherwise returns how long the client's request
-    /// must wait. A time that is ahead by more than [`CLIENT_AHEAD_MAX`] is ignored.
+    /// Ensures that entries following the one stamped `last` are no earlier than the
+    /// client-supplied `time`, provided that it is at most `allowance` ahead of the node's clock.
+    /// Otherwise returns how long the request must wait. A time more than [`CLIENT_AHEAD_MAX`]
+    /// ahead is ignored.
     ///
-    /// The bound is the node's clock, which no client moves: steps do not add up.
+    /// The bound is relative to the node's clock, which clients cannot move, so adjustments do not
+    /// accumulate.
     pub fn follow(
         &self,
         last: Timestamp,
@@ -138,7 +141,7 @@ impl ShardClock {
         if ahead.is_zero() || ahead > CLIENT_AHEAD_MAX {
             return None;
         }
-        if of_node > allowance && !is_planted(Defect::ClientMovesClock) {
+        if of_node > allowance && !is_injected(Bug::ClientMovesClock) {
             return Some(ahead.min(of_node - allowance));
         }
         self.now(time);
@@ -152,7 +155,7 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// A node whose machine is this much ahead, among two others that are right.
+    /// Creates a node whose clock is `ahead_ms` ahead of two accurate peers.
     fn node(ahead_ms: i64) -> (Clock, Arc<NodeClock>, u64) {
         let machine = Clock::system();
         let right = machine.now_ms();
@@ -189,27 +192,27 @@ mod tests {
         let clock = NodeClock::new(Clock::system());
         clock.compare(&[0], 5);
         assert!(!clock.is_known() && clock.now_ms() > 0);
-        // Of two, the earlier one.
+        // With two clocks, the earlier one is used.
         clock.compare(&[1_000], 3);
         assert!(clock.is_known() && clock.now_ms() < 60_000);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_goes_on_while_entries_are_ahead_of_the_clock() {
+    async fn time_continues_while_entries_are_ahead_of_the_clock() {
         let (_, node, right) = node(0);
         let shard = ShardClock::new(node);
         let ahead = Timestamp::new(right).after(HOUR as u64);
         assert_eq!(shard.now(ahead), ahead);
         tokio::time::advance(Duration::from_millis(1_600)).await;
         assert_eq!(shard.now(ahead), ahead.after(1_500));
-        // Entries stamped by this clock, and applied some time later, do not hold it up.
+        // Entries stamped by this clock and applied later do not slow it down.
         for _ in 0..1_600 {
             let stamp = shard.now(ahead);
             tokio::time::advance(Duration::from_millis(1)).await;
             shard.now(stamp);
         }
         assert_eq!(shard.now(ahead), ahead.after(3_000));
-        // Another leader's entries may be further on.
+        // Another leader's entries may be further ahead.
         assert_eq!(shard.now(ahead.after(9_000)), ahead.after(9_000));
     }
 

@@ -1,49 +1,47 @@
 //! The settings that a node starts from: its identity, its files, its timing and its clock.
 //!
-//! Leaves out the bounds that no operator sets (`limits.rs`) and the file of the identity
-//! (`folder.rs`).
+//! Out of scope: fixed limits (`limits.rs`) and the identity file (`directory.rs`).
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use openraft::{Config, SnapshotPolicy};
 use snafu::ResultExt;
 use tokio::time::Instant;
 
+use crate::directory::Identity;
 use crate::error::{NodeError, RaftSnafu};
-use crate::folder::Identity;
 use crate::limits::{
     APPEND_ENTRIES_MAX, DIGEST_CHECK, HEARTBEAT_SHARE, LOG_BYTES_MAX, LOG_KEEP, SNAPSHOT_EVERY,
-    TIDY_EVERY,
+    VACUUM_EVERY,
 };
 
-/// The times after which a node acts, and how often it makes snapshots.
+/// A node's timeouts, intervals and snapshot frequency.
 ///
-/// With many shards heartbeats are rarer than this, and elections later, so that an idle shard
-/// costs next to nothing: from 75 shards on each has a heartbeat every 2 ms times the number of
-/// shards.
+/// With many shards, heartbeat intervals and election timeouts grow to keep idle shards cheap: with
+/// 75 or more shards, the heartbeat interval is 2 ms times the number of shards.
 ///
-/// After the last heartbeat a voter keeps its promise to the leader for twice `election`, and waits once to
-/// twice `election` more before it stands for election. By default a leader that is killed is replaced after
-/// 0.6 to 1 s, and two heartbeats in a row may be lost.
+/// After the last heartbeat, a voter honors the leader's lease for twice `election`, then waits
+/// another one to two times `election` before campaigning. By default, a killed leader is replaced
+/// in 0.6 to 1 s, and two consecutive heartbeats may be lost.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// The time between two heartbeats of a leader.
     pub heartbeat: Duration,
-    /// A follower waits between this and twice this for a leader, once its promise to the last one is over. A
-    /// vote that takes longer to reach the disk and to travel does not count.
+    /// After the leader's lease expires, a follower waits one to two times this long for a leader.
+    /// A vote that takes longer to persist and deliver does not count.
     pub election: Duration,
     /// Entries between two snapshots.
     pub snapshot_every: u64,
     /// Entries kept behind a snapshot.
     pub log_keep: u64,
-    /// Bytes of the logs of all shards together, besides half of the size of their states.
+    /// The total log size of all shards in bytes, in addition to half their state size.
     pub log_bytes: u64,
-    /// The time between two looks for room on the disk that can be given back.
-    pub tidy: Duration,
+    /// The interval between checks for reclaimable disk space.
+    pub vacuum: Duration,
     /// The time between two comparisons of digests with the other voters.
     pub digest_check: Duration,
 }
@@ -56,7 +54,7 @@ impl Default for Timing {
             snapshot_every: SNAPSHOT_EVERY,
             log_keep: LOG_KEEP,
             log_bytes: LOG_BYTES_MAX,
-            tidy: TIDY_EVERY,
+            vacuum: VACUUM_EVERY,
             digest_check: DIGEST_CHECK,
         }
     }
@@ -64,15 +62,15 @@ impl Default for Timing {
 
 /// The settings that a node starts from.
 pub struct NodeConfig {
-    /// The node's identity, from its folder.
+    /// The node's identity, from its directory.
     pub identity: Identity,
-    /// Folder of the shards' states.
+    /// Directory of the shards' states.
     pub states: PathBuf,
     pub timing: Timing,
     pub clock: Clock,
 }
 
-/// A machine's clock: stamps the entries that its node proposes. Nothing else reads the clock.
+/// The clock that timestamps the entries a node proposes. Nothing else reads it.
 #[derive(Clone, Debug, Default)]
 pub struct Clock {
     ahead_ms: Arc<AtomicI64>,
@@ -80,27 +78,27 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The clock of the system.
+    /// Returns the system clock.
     pub fn system() -> Clock {
         Clock::default()
     }
 
-    /// Lets the clock run `ahead_ms` ahead of the system's: machines' clocks never agree.
+    /// Sets the clock `ahead_ms` ahead of the system clock to simulate clock skew.
     pub fn set_ahead(&self, ahead_ms: i64) {
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// Lets the clock run `by_ms` further ahead of the system's, or less far if negative.
+    /// Moves the clock forward by `by_ms`, or backward if negative.
     pub fn advance(&self, by_ms: i64) {
         self.ahead_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// Lets no time pass for entries while the clock is behind them: for texts that name times.
+    /// Freezes entry timestamps while the clock is behind them, for output that contains times.
     pub fn stand(&self, stands: bool) {
         self.stands.store(stands, Ordering::Relaxed);
     }
 
-    /// Returns the milliseconds since `earlier`, whatever the time of day.
+    /// Returns the milliseconds since `earlier`, independent of wall-clock time.
     pub(crate) fn passed_ms(&self, earlier: Instant) -> u64 {
         match self.stands.load(Ordering::Relaxed) {
             true => 0,
@@ -116,11 +114,11 @@ impl Clock {
     }
 }
 
-/// Returns the timing as openraft takes it.
+/// Converts the timing to an openraft configuration.
 pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config, NodeError> {
     let heartbeat = timing.heartbeat.max(HEARTBEAT_SHARE * u32::from(shards));
-    // A heartbeat that is lost or late must not cost the lead: a leader whom no majority answers for twice the
-    // time of an election falls silent.
+    // A lost or late heartbeat must not cost leadership: a leader goes silent after two election
+    // timeouts without a response from a quorum.
     let election = timing.election.max(heartbeat * 5 / 4);
     let (heartbeat, election) = (heartbeat.as_millis() as u64, election.as_millis() as u64);
     let config = Config {
@@ -135,10 +133,11 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         enable_leader_restore: Some(false),
         // A node that was cut off must not depose a working leader when it comes back.
         enable_pre_vote: Some(true),
-        // A leader that reaches no majority falls silent for as long as its last promise and an
-        // election take: a voter that hears it, and a majority besides, can then elect another.
-        quorum_loss_probe_interval: (!is_planted(Defect::HoldVoters)).then_some(4 * election),
-        // Raft sees such a conflict only after the follower has stopped voting: `peer/raft_network.rs`.
+        // A leader without a quorum goes silent for its last lease plus one election, so that a
+        // voter connected to both it and a quorum can elect a new leader.
+        quorum_loss_probe_interval: (!is_injected(Bug::HoldVoters)).then_some(4 * election),
+        // Raft sees such a conflict only after the follower has stopped voting:
+        // `peer/raft_network.rs`.
         allow_log_reversion: Some(true),
         ..Config::default()
     };

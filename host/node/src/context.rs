@@ -1,14 +1,13 @@
 //! The state that every part of a running node shares.
 //!
-//! [`NodeContext`] (`node_context.rs`) holds the node's replicas, its copy of the placement map,
-//! its access lists, its admission control and the transactions that it drives. `find.rs` finds a
-//! replica for a request, or says why the request is refused. Leaves out starting and stopping
-//! (`node.rs`).
+//! [`NodeContext`] (`node_context.rs`) holds the node's replicas, placement map, access lists,
+//! admission control and the transactions it drives. `find.rs` finds the replica for a request or
+//! explains the rejection. Out of scope: startup and shutdown (`node.rs`).
 
 mod access;
 mod attempts;
 mod budgets;
-mod figures;
+mod recorder;
 mod find;
 mod grants;
 mod hot_keys;

@@ -1,9 +1,9 @@
-//! The same store inside one program: one node, no network.
+//! The embedded store: a single in-process node with no network.
 //!
-//! [`open`] gives a node over a folder and a [`Client`] that reaches the node by function call.
-//! Promises the durability of a cluster of one: a write is answered after it is on this disk.
-//! Leaves out a process of its own for compiling: uploads are compiled in this program, so the
-//! program must trust that no upload is made to take long.
+//! [`open`] returns a node backed by a directory and a [`Client`] that calls it directly.
+//! Guarantees the durability of a single-node cluster: a write is acknowledged once it is on the
+//! local disk. Out of scope: compiler isolation. Uploads are compiled in-process, so the
+//! application must trust that none is crafted to stall the compiler.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,17 +16,16 @@ use aspen_net::PeerAddr;
 use snafu::{ResultExt, ensure};
 
 use crate::config::{Clock, NodeConfig, Timing};
+use crate::directory::{Directory, Identity};
 use crate::error::{EngineSnafu, NodeError, NotReadySnafu, ShardsSnafu};
-use crate::folder::{Folder, Identity};
 use crate::local::NoNetwork;
 use crate::node::ShardedRaftNode;
 
-/// A node inside this program. Close it before the program ends; acknowledged writes are safe
-/// without that.
+/// An in-process node. Close it before exiting, although acknowledged writes are safe either way.
 pub struct Embedded {
     node: Arc<ShardedRaftNode>,
     client: Client,
-    _folder: Folder,
+    _directory: Directory,
 }
 
 /// Opens the store in `path`, with one shard; creates the store if there is none.
@@ -34,35 +33,35 @@ pub async fn open(path: impl AsRef<Path>) -> Result<Embedded, NodeError> {
     open_sharded(path, 1).await
 }
 
-/// As [`open`]; a store that is created gets `shards` shards, at most
-/// [`aspen_core::limits::SHARDS_MAX`]: each applies on a thread of its own.
+/// Like [`open`], but a new store gets `shards` shards, up to
+/// [`aspen_core::limits::SHARDS_MAX`]. Each shard applies entries on its own thread.
 pub async fn open_sharded(path: impl AsRef<Path>, shards: u16) -> Result<Embedded, NodeError> {
     let allowed = 1..=aspen_core::limits::SHARDS_MAX;
     ensure!(allowed.contains(&shards), ShardsSnafu { shards });
-    let folder = Folder::open(path.as_ref())?;
-    let id = folder.secret()?.public();
+    let directory = Directory::open(path.as_ref())?;
+    let id = directory.secret()?.public();
     let address = PeerAddr { id, addr: SocketAddr::from(([127, 0, 0, 1], 0)).into() };
-    if !folder.is_occupied() {
+    if !directory.is_occupied() {
         let mut identity = Identity::new(rand::random(), NodeId::new(1), shards, address);
         identity.factor = 1;
         identity.clients.push(id);
-        folder.create(&identity)?;
+        directory.create(&identity)?;
     }
-    start(folder).await
+    start(directory).await
 }
 
-/// Starts the node of a folder without a network.
-async fn start(folder: Folder) -> Result<Embedded, NodeError> {
-    let identity = folder.identity()?;
+/// Starts the node of a directory without a network.
+async fn start(directory: Directory) -> Result<Embedded, NodeError> {
+    let identity = directory.identity()?;
     let (address, node_id) = (identity.address, identity.node);
-    let log = folder.open_log()?;
+    let log = directory.open_log()?;
     let functions = aspen_functions::Options {
-        cache: Some(folder.path().join("modules")),
+        cache: Some(directory.path().join("modules")),
         ..Default::default()
     };
     let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
     let timing = Timing::default();
-    let states = folder.path().to_path_buf();
+    let states = directory.path().to_path_buf();
     let config = NodeConfig { identity, states, timing, clock: Clock::system() };
     let node = ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address)), functions).await?;
     let begun = async {
@@ -71,7 +70,7 @@ async fn start(folder: Folder) -> Result<Embedded, NodeError> {
         node.client().await.context(NotReadySnafu)
     };
     match begun.await {
-        Ok(client) => Ok(Embedded { node, client, _folder: folder }),
+        Ok(client) => Ok(Embedded { node, client, _directory: directory }),
         Err(error) => {
             node.stop().await;
             Err(error)
@@ -90,7 +89,7 @@ impl Embedded {
         &self.node
     }
 
-    /// Closes the client, finishes what is under way, and closes the files.
+    /// Closes the client, finishes in-flight work, and closes the files.
     pub async fn close(self) {
         self.client.close().await;
         self.node.stop().await;

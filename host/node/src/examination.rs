@@ -1,7 +1,7 @@
-//! The check of the folder of a node that does not run: what its next start would find, and do.
+//! Checks a stopped node's data directory and reports what would happen at its next startup.
 //!
-//! Promises that all data were read, and that nothing which the node wrote is changed, but for what a stop left half done in
-//! the log. Leaves out the rest of the machine, such as the room on its disk.
+//! Guarantees that all data is read and that none is modified, except for log operations
+//! interrupted by the shutdown. Out of scope: the rest of the machine, such as free disk space.
 
 use std::ops::Range;
 use std::path::Path;
@@ -12,36 +12,36 @@ use aspen_store::{ReplicaFiles, ShardLog, StoreError, examine};
 use openraft::{EntryPayload, RaftLogReader};
 use snafu::ResultExt;
 
+use crate::directory::{Directory, Identity};
 use crate::error::{NodeError, RaftSnafu};
-use crate::folder::{Folder, Identity};
 
-/// One replica of the folder.
+/// The results for one replica in the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     pub shard: ShardId,
-    /// Indexes of the entries that the log has.
+    /// The range of indexes in the log.
     pub log: Range<u64>,
     pub files: ReplicaFiles,
-    /// The problems, each with the remedy.
+    /// The problems found, each with a remedy.
     pub problems: Vec<String>,
 }
 
-/// Reads the folder of a node that does not run, and tells `found` of each replica when that one is read.
-pub async fn examine_folder(
+/// Reads a stopped node's directory and calls `found` after checking each replica.
+pub async fn examine_directory(
     data: &Path,
     mut found: impl FnMut(&Identity, ReplicaReport),
 ) -> Result<Identity, NodeError> {
-    let folder = Folder::open_existing(data)?;
-    let identity = folder.identity()?;
-    folder.secret()?;
-    if !identity.has_log && !folder.log_file()?.exists() {
-        // The node never ran: there is nothing to read, and nothing to make.
+    let directory = Directory::open_existing(data)?;
+    let identity = directory.identity()?;
+    directory.secret()?;
+    if !identity.has_log && !directory.log_file()?.exists() {
+        // The node has never run, so there is nothing to read or create.
         return Ok(identity);
     }
-    let log = folder.open_log()?;
+    let log = directory.open_log()?;
     for shard in [ShardId::SYSTEM].into_iter().chain((0..identity.shards).map(ShardId::new)) {
-        let (dir, log) = (folder.shard(shard), log.shard(shard));
-        // Of a replica that moved away only the vote is left.
+        let (dir, log) = (directory.shard(shard), log.shard(shard));
+        // A replica that moved to another node leaves only its vote behind.
         if dir.exists() || log.last().is_some() {
             found(&identity, examine_replica(&dir, &identity, shard, log).await?);
         }
@@ -66,7 +66,7 @@ async fn examine_replica(
     problems.extend(read_log(shard, &mut log, begin..end).await.err());
     problems
         .extend(files.refusal.iter().map(|refusal| format!("the node will not start: {refusal}")));
-    // A state may be rebuilt from nothing if the log has every entry.
+    // The state can be rebuilt from scratch if the log has every entry.
     let reached = files.state.max(files.snapshot).map_or(0, |last| last + 1);
     let remedy = match reached >= begin {
         true => "the next start rebuilds the state",
@@ -74,34 +74,39 @@ async fn examine_replica(
             "the next start copies the state of another replica; if none is left, restore a backup"
         }
     };
-    problems.extend(files.damage.iter().map(|damage| format!("{shard}: {damage}: {remedy}")));
-    if reached < begin && files.damage.is_empty() && files.refusal.is_none() {
+    problems.extend(
+        files.corruption.iter().map(|corruption| format!("{shard}: {corruption}: {remedy}")),
+    );
+    if reached < begin && files.corruption.is_empty() && files.refusal.is_none() {
         problems.push(format!("{shard}: the state lacks entries up to {}: {remedy}", begin - 1));
     }
     Ok(ReplicaReport { shard, log: begin..end, files, problems })
 }
 
-/// Reads all entries. Returns what is wrong with the first one that cannot be read, and the remedy.
+/// Reads all entries. Returns the error and remedy for the first unreadable one.
 async fn read_log(shard: ShardId, log: &mut ShardLog, entries: Range<u64>) -> Result<(), String> {
-    let damaged = |index: u64, reason: &str| {
+    let corrupt = |index: u64, reason: &str| {
         format!(
-            "entry {index} in the log of {shard} cannot be read ({reason}): remove the node from the cluster, delete its \
-             folder and join it anew"
+            "entry {index} in the log of {shard} cannot be read ({reason}): remove the node from \
+             the cluster, delete its directory and join it again"
         )
     };
     let mut next = entries.start;
     while next < entries.end {
         let read = log.limited_get_log_entries(next, entries.end).await;
-        let read = read.map_err(|error| damaged(next, &error.to_string()))?;
+        let read = read.map_err(|error| corrupt(next, &error.to_string()))?;
         if read.is_empty() {
-            return Err(damaged(next, "it is missing"));
+            return Err(corrupt(next, "it is missing"));
         }
         for entry in read {
             if let EntryPayload::Normal(proposal) = &entry.payload {
                 let known = unpack(&proposal.0);
                 known.map_err(|error| {
                     let index = entry.log_id.index;
-                    format!("entry {index} of {shard} is of another version of Aspen ({error}): start that one")
+                    format!(
+                        "entry {index} of {shard} is of another version of Aspen ({error}): \
+                        start that one"
+                    )
                 })?;
             }
             next = entry.log_id.index + 1;

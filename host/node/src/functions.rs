@@ -1,10 +1,10 @@
 //! Uploaded components, and functions that run in the background.
 //!
-//! `check.rs` checks and compiles a component here, `compile_ahead.rs` on every replica before the
-//! entry is proposed, `components.rs` answers the questions of clients about components,
-//! `profile.rs` switches a shard to another profile, `background.rs` runs functions outside of
-//! apply. Leaves out when a call may run (`admission`), queries (`requests/query.rs`) and calls
-//! across shards (`across`).
+//! `check.rs` validates and compiles a component locally, `compile_ahead.rs` compiles it on every
+//! replica before the entry is proposed, `components.rs` serves component metadata, `profile.rs`
+//! switches a shard's profile, and `background.rs` runs functions outside apply. Out of scope:
+//! admission control (`admission`), queries (`requests/query.rs`) and cross-shard calls
+//! (`cross_shard`).
 
 mod background;
 mod check;

@@ -1,37 +1,37 @@
-//! A node: the replicas it hosts, the requests it answers, the cluster it belongs to.
+//! An Aspen node, which hosts replicas, serves requests and participates in a cluster.
 //!
-//! Joins the storage (`aspen-store`) and the functions (`aspen-functions`) under Raft, and knows
-//! the network only as `aspen-net`'s traits: the same code runs on iroh, inside one process
+//! Combines storage (`aspen-store`) and functions (`aspen-functions`) with Raft. It uses the
+//! network only through the `aspen-net` traits, so the same code runs on iroh, in-process
 //! ([`open`]) and in the simulator.
 //!
-//! Promises: a write is answered after a majority has the write on disk and the leader has applied
-//! it; a read is linearizable; a node that has failed answers only that it has failed.
+//! Guarantees that a write is acknowledged only after a quorum has persisted it and the leader has
+//! applied it, that reads are linearizable, and that a failed node only reports its failure.
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
-//! - `error`, `folder`, `limits`: errors, the data folder, bounds
-//! - `config`: the settings that a node starts from
-//! - `clock`: time for entries: a machine's clock, held near those of the other nodes
-//! - `peer`: the messages between nodes, and the client side of them
-//! - `tasks`: one job per shard at a time, tasks that end with the node
-//! - `admission`: admission control: calls of functions that take long wait before they run
-//! - `replica`: one replica of one shard, and all that belongs to one replica
+//! Modules in dependency order; each may import only earlier ones:
+//! - `error`, `directory`, `limits`: errors, the data directory, bounds
+//! - `config`: startup settings
+//! - `clock`: entry timestamps, from a local clock kept close to the other nodes' clocks
+//! - `peer`: messages between nodes, and the client that sends them
+//! - `tasks`: one job per shard at a time, and tasks that stop with the node
+//! - `admission`: admission control for long-running function calls
+//! - `replica`: one replica of a shard, with its associated state
 //! - `context`: the state that every part of a running node shares
-//! - `ask`: asking the leader of a shard, on any node
-//! - `system`: the values of the system group, and changing them
-//! - `protocol`: the version of the protocol that all nodes of the cluster know
-//! - `placement`: the placement map, and moving replicas as the map says
-//! - `authorization`: who may do what: the access list, and the check of each request
+//! - `ask`: requests to a shard's local or remote leader
+//! - `system`: reading and updating values in the system group
+//! - `protocol`: the protocol version that all nodes support
+//! - `placement`: the placement map, and moving replicas to match it
+//! - `authorization`: the access list and per-request permission checks
 //! - `functions`: uploaded components, and functions that run in the background
-//! - `across`: transactions and calls across shards
-//! - `views`: views of several shards at one moment
-//! - `requests`: answers to clients
-//! - `peer_requests`: answers to other nodes
-//! - `periodic`: heartbeats, leader balancing, due entries, digest checks, rates, clocks, bounds on the logs
+//! - `cross_shard`: cross-shard transactions and calls
+//! - `views`: point-in-time views of multiple shards
+//! - `requests`: client request handlers
+//! - `peer_requests`: peer request handlers
+//! - `periodic`: heartbeats, leader balancing, due entries, digests, rates, clocks, log limits
 //! - `node`: starting and stopping a node
-//! - `local`, `embedded`: a client in the node's process, and a store inside one program
-//! - `recovery`: the state of a cluster that has lost its quorum
-//! - `examination`: the check of a stopped node's folder
-//! - `replay`: one entry of a stopped node's log, run once more
+//! - `local`, `embedded`: the in-process client and the embedded store
+//! - `recovery`: quorum-loss recovery
+//! - `examination`: offline checks of a data directory
+//! - `replay`: re-executing one entry from a stopped node's log
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -44,12 +44,12 @@
 //! # Ok(()) }
 //! ```
 
-// The simulator's runtime has the name and the interface of tokio.
+// The simulator's runtime is a drop-in replacement for tokio.
 #[cfg(madsim)]
 extern crate madsim_tokio as tokio;
 
 mod error;
-mod folder;
+mod directory;
 mod limits;
 
 mod config;
@@ -70,7 +70,7 @@ mod authorization;
 
 mod functions;
 
-mod across;
+mod cross_shard;
 mod views;
 
 mod requests;
@@ -93,10 +93,10 @@ mod tests;
 pub use aspen_functions::WasmFunctions;
 pub use config::{Clock, NodeConfig, Timing};
 pub use context::removal_notice;
+pub use directory::{Directory, Identity, SCHEMA, replace as replace_file, secret_file};
 pub use embedded::{Embedded, open, open_sharded};
-pub use error::{FolderError, NodeError};
-pub use examination::{ReplicaReport, examine_folder};
-pub use folder::{Folder, Identity, SCHEMA, replace as replace_file, secret_file};
+pub use error::{DirectoryError, NodeError};
+pub use examination::{ReplicaReport, examine_directory};
 pub use node::{NodeHandler, ShardedRaftNode};
 pub use peer::PlacementMap;
 pub use placement::{WAITS_FOR_SNAPSHOT, is_running};

@@ -1,409 +1,403 @@
-//! Bounds that each node chooses for itself.
+//! Node-local limits.
 //!
-//! Promises that a change of one changes no replicated decision. Leaves out the bounds that all
-//! nodes share (`aspen_core::limits`).
+//! Guarantees that changing these limits does not affect any replicated decision. Out of scope:
+//! cluster-wide limits (`aspen_core::limits`).
 
 use std::time::Duration;
 
-/// Bytes of entries in one Raft message: with one more entry the message still fits a frame of 8
-/// MiB.
+/// Maximum entry bytes per Raft message. One additional entry still fits in an 8 MiB frame.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of a pack of several entries. A larger entry is alone: its bytes cost more than its place in the log.
-pub const PACK_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a proposal batch. A larger entry is proposed separately, because its size
+/// outweighs the per-entry overhead.
+pub const PROPOSAL_BYTES_MAX: usize = 64 << 10;
 
-/// Entries in one Raft message.
+/// Maximum entries per Raft message.
 pub const APPEND_ENTRIES_MAX: u64 = 1024;
 
-/// The time for which a leader waits for more entries before it tells a follower only what is committed. A client
-/// that asks again as soon as it has its answer needs a millisecond or two.
+/// How long a leader waits for more entries before sending a follower only the commit index. A
+/// client issuing back-to-back requests needs a millisecond or two.
 pub const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
-/// The time that a follower may take to write entries: more than a disk stalls as a rule.
+/// Timeout for a follower to write entries. Longer than a typical disk stall.
 pub const APPEND_WAIT: Duration = Duration::from_secs(1);
 
-/// One piece of a snapshot in transit.
+/// Chunk size for snapshot transfers.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// Bytes of a snapshot that a leader sends each second, so that its shards and those of the
-/// receiver go on meanwhile: a gigabyte takes 16 seconds.
+/// Rate limit for sending a snapshot, so that shards on both nodes keep making progress. A gigabyte
+/// takes 16 seconds.
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 64 << 20;
 
-/// The time for which a write waits for its outcome before the client is told to ask again: less
-/// than a client waits for one answer, so that the client hears what is missing.
+/// How long a write waits for its outcome before the client is asked to retry. Shorter than the
+/// client's attempt timeout, so that the client learns the cause.
 pub const WRITE_WAIT: Duration = Duration::from_secs(4);
 
-/// The time for which a read waits for a majority to confirm the leader: as short for the same
-/// reason.
+/// How long a read waits for a quorum to confirm the leader. Also below the client's timeout.
 pub const READ_WAIT: Duration = Duration::from_secs(4);
 
-/// Bytes of change sets that a node reads for one page: some tens of milliseconds. A client that watches few of them gets
-/// an empty page then, and asks for the next.
+/// Maximum change set bytes scanned per page, which takes tens of milliseconds. A client with a
+/// selective watch may get an empty page and request the next.
 pub const CHANGES_READ_BYTES: usize = 4 << 20;
 
-/// The interval at which a request that waits for changes looks whether its replica is still fresh.
+/// How often a request waiting for changes checks that its replica is still fresh.
 pub const CHANGES_FRESH_EVERY: Duration = Duration::from_secs(2);
 
-/// The time for which changes are left together after some that no client waited for.
+/// How long changes accumulate after a batch that no client was waiting for.
 pub const CHANGES_PAUSE: Duration = Duration::from_millis(5);
 
-/// The same for each client that waits, after changes that one of them waited for.
+/// How long changes accumulate, per waiting client, after a batch that woke one of them.
 pub const CHANGES_PAUSE_EACH: Duration = Duration::from_micros(1);
 
-/// The interval at which a node asks the leaders of its replicas how fresh these are. A stale read
-/// is answered without a majority if it bears this age and two heartbeats more.
+/// How often a node polls leaders for the freshness of its replicas. A stale read needs no quorum
+/// if it tolerates this age plus two heartbeats.
 pub const FRESH_EVERY: Duration = Duration::from_secs(1);
 
-/// The age at which a node's copy of the access list is good for nobody. A node that is cut off serves no client of the
-/// list from then on, and a permission that was taken away is gone on all nodes after this time: longer than the system
-/// group is without a leader as a rule.
+/// The age at which a node's copy of the access list expires. A partitioned node then stops serving
+/// the listed clients, so a revocation takes effect everywhere within this time. Longer than the
+/// system group is typically without a leader.
 pub const ACCESS_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The time that is added to [`ACCESS_AGE_MAX`] for clocks that do not run alike.
+/// Margin added to [`ACCESS_AGE_MAX`] to allow for clock drift.
 pub const ACCESS_AGE_MARGIN: Duration = Duration::from_secs(1);
 
-/// The time for which a question about the node itself waits for the latest access list.
+/// How long a request about the node itself waits for the latest access list.
 pub const ACCESS_TRY_WAIT: Duration = Duration::from_millis(500);
 
-/// The time for which a node that is asked waits for requests which began with former permissions: connections of
-/// such clients end at once.
+/// How long a polled node waits for requests that started under old permissions. Those clients are
+/// disconnected immediately.
 pub const ACCESS_SETTLE_WAIT: Duration = Duration::from_secs(1);
 
-/// The pause after refusals were written to the audit log: a flood of them makes two entries in this time.
+/// Pause after writing denials to the audit log. A flood produces two entries per interval.
 pub const AUDIT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Different refusals of a kind that wait for the audit log. Further ones are only counted.
+/// Maximum distinct denials of each kind queued for the audit log. The rest are only counted.
 pub const AUDIT_WAITING_MAX: usize = 32;
 
-/// Milliseconds in which the same change again is no new event: a change comes once for each shard, and for each attempt.
+/// Window in milliseconds for deduplicating audit events. The same change arrives once per shard
+/// and per attempt.
 pub const AUDIT_REPEAT_MS: u64 = 60_000;
 
-/// Keys whose conflicts a node counts: a key with more than one conflict in so many is surely among them.
+/// Number of keys (N) tracked for conflicts. Any key with over 1/N of the conflicts is included.
 pub const HOT_KEYS_MAX: usize = 64;
 
-/// Events in one answer: below 1 MB.
+/// Maximum events per response, which keeps it under 1 MB.
 pub const AUDIT_PAGE_EVENTS: usize = 1000;
 
-/// The time for which a transaction across shards is tried before the client is told to ask again.
-pub const ACROSS_WAIT: Duration = Duration::from_secs(4);
+/// How long a cross-shard transaction is attempted before the client is asked to retry.
+pub const CROSS_SHARD_WAIT: Duration = Duration::from_secs(4);
 
-/// The time that a shard may take to vote.
+/// Timeout for a shard's vote.
 pub const PREPARE_WAIT: Duration = Duration::from_secs(3);
 
-/// The time for which a driver tries to let a shard do the decision; then the sweep does it.
+/// How long the driver tries to deliver a decision to a shard before leaving it to the sweep.
 pub const FINISH_WAIT: Duration = Duration::from_secs(5);
 
-/// The time for which a request that meets a lock waits before the node asks for the decision about
-/// the lock's transaction: longer than a transaction takes that runs undisturbed.
+/// How long a request waits on a lock before the node queries the transaction's decision. Longer
+/// than a transaction normally takes.
 pub const LOCK_PATIENCE: Duration = Duration::from_millis(250);
 
-/// The time for which a read or a write waits for transactions across shards that are in its way.
+/// How long a read or write waits for cross-shard transactions that block it.
 pub const LOCKED_WAIT: Duration = Duration::from_secs(4);
 
-/// The time for which a node waits before it looks again for the leader of another shard.
+/// Delay between attempts to find another shard's leader.
 pub const ASK_AGAIN: Duration = Duration::from_millis(50);
 
-/// The time that one node may take to answer for another shard: then the next is asked, for the answer was lost or the
-/// node is down.
+/// Per-node timeout for a request to another shard. The next node is then tried, in case the
+/// response was lost or the node is down.
 pub const ASK_ONE_WAIT: Duration = Duration::from_secs(2);
 
-/// A call that took longer is heavy, if it used more fuel than [`HEAVY_FUEL`]: a usual call takes a
+/// A call is heavy if it exceeds both this duration and [`HEAVY_FUEL`]. A typical call takes a
 /// hundredth of this.
 pub const HEAVY_TIME: Duration = Duration::from_millis(1);
 
-/// Fuel that takes less than [`HEAVY_TIME`] on a machine that does nothing else.
+/// An amount of fuel that takes less than [`HEAVY_TIME`] on an idle machine.
 pub const HEAVY_FUEL: u64 = 1_000_000;
 
-/// The rest after a heavy call, while there is other work: no other heavy call begins for this
-/// times as long as the call took. So heavy functions get a fifth. With a third, three nodes of two
-/// cores would spend half of a core each.
+/// While there is other work, heavy calls pause for this multiple of the previous one's duration.
+/// This gives them a fifth of the time. With a third, three two-core nodes would each spend half a
+/// core.
 pub const HEAVY_REST: u32 = 4;
 
-/// The longest of these pauses: the time of many heavy calls that were under way together is paid
-/// back up to that, and heavy functions of others still get an answer within a client's patience.
+/// Maximum pause after heavy calls. Caps the debt from many concurrent calls, so that other
+/// clients' heavy calls still complete before they time out.
 pub const HEAVY_REST_MAX: Duration = Duration::from_secs(10);
 
-/// The time for which a heavy call waits before the client is told to ask again: less than a client
-/// waits for one answer.
+/// How long a heavy call queues before the client is asked to retry. Shorter than the client's
+/// attempt timeout.
 pub const HEAVY_WAIT: Duration = Duration::from_secs(4);
 
-/// Without other work for so long, more heavy calls may be under way at a time.
+/// After this long without other work, more heavy calls may run concurrently.
 pub const ALONE_AFTER: Duration = Duration::from_secs(1);
 
-/// The factor by which more heavy calls may then be under way, which keeps apply busy while one is
-/// on its way through the log. Other work that comes then waits for them once.
+/// Concurrency multiplier for heavy calls when there is no other work. Keeps apply busy while a
+/// call is being replicated. Newly arriving work waits for these calls once.
 pub const ALONE_PLACES: usize = 4;
 
-/// Heavy calls that wait on a node.
+/// Maximum queued heavy calls per node.
 pub const WAITING_MAX: usize = 1024;
 
-/// Heavy calls of one caller that wait on a node.
+/// Maximum queued heavy calls per caller on a node.
 pub const WAITING_OF_CALLER_MAX: usize = 256;
 
-/// Principals whose use a node tells to monitors, which keep a series for each.
+/// Maximum principals in a node's usage metrics, since each needs its own time series.
 pub const CLIENTS_MEASURED_MAX: usize = 50;
 
-/// Functions whose cost a node remembers; those called last. Some 300 bytes each.
+/// Number of recently called functions whose cost is cached, at about 300 bytes each.
 pub const FUNCTIONS_KNOWN_MAX: usize = 1024;
 
-/// Views of a shard that a node holds for consistent scans. Each keeps the writes that the shard
-/// had buffered, 64 MiB at most and usually far less, and some 300 KiB for a connection.
+/// Maximum open views per shard for consistent scans. Each retains the shard's buffered writes (at
+/// most 64 MiB, usually far less) and about 300 KiB for a connection.
 pub const VIEWS_MAX: usize = 16;
 
-/// A view that nobody read for so long is closed: its reader has gone.
+/// A view that is idle for this long is considered abandoned and is closed.
 pub const VIEW_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// A view that was never read is closed sooner: the client may have opened another one meanwhile.
 pub const VIEW_UNREAD_MAX: Duration = Duration::from_secs(10);
 
-/// A view older than this is closed: the write-ahead log of the state's file grows with the writes
-/// meanwhile. At 300,000 entries a second this age is enough to read 100 million.
+/// Maximum age of a view, because the state's write-ahead log grows while it is open. At 300,000
+/// entries per second, this is enough to read 100 million.
 pub const VIEW_AGE_MAX: Duration = Duration::from_secs(600);
 
-/// The longest time for which nothing is applied while all shards pin a view: usually some
-/// milliseconds. If that is not enough, the view is tried again. Looked at every [`RATE_EVERY`], so
-/// it may be that much more.
+/// Maximum time apply is paused while all shards pin a view, which usually takes a few
+/// milliseconds. On timeout, the view is retried. Checked every [`RATE_EVERY`], so the pause may be
+/// that much longer.
 pub const GATE_MAX: Duration = Duration::from_secs(1);
 
-/// The time for which a shard coordinates no new transaction while a view is opened, should nobody
-/// end the hold.
+/// Timeout for the hold that keeps a shard from coordinating transactions while a view opens.
 pub const HOLD_MAX: Duration = Duration::from_secs(3);
 
-/// The time for which a view waits for transactions across shards that have begun.
+/// How long a view waits for in-flight cross-shard transactions.
 pub const HOLD_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The time that a shard may take for a step towards a view.
+/// Timeout for a shard to complete one step of opening a view.
 pub const VIEW_STEP_WAIT: Duration = Duration::from_secs(2);
 
-/// A shard is asked for a step after each of these, until it answers. The gates that are closed by then stay closed for
-/// [`GATE_MAX`].
+/// Delays before each attempt to send a step to a shard. Gates that are already closed remain
+/// closed for [`GATE_MAX`].
 pub const VIEW_STEP_PAUSES: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(250), Duration::from_millis(500)];
 
-/// The interval at which a leader looks for transactions across shards that were left behind. A
-/// transaction that is found twice was left behind.
+/// How often a leader sweeps for abandoned cross-shard transactions. A transaction found twice is
+/// considered abandoned.
 pub const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// The interval at which a leader looks for leases that are over and schedules that are due: so
-/// late one may end, or run, besides the time that the entry takes.
+/// How often a leader checks for expired leases and due schedules. Either may be late by this
+/// interval plus the entry's latency.
 pub const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 
-/// With more than 100 shards a leader looks less often, so that idle shards cost little: this for
-/// each shard.
+/// Per-shard share of the expiry check interval. Above 100 shards, checks become less frequent to
+/// keep idle shards cheap.
 pub const EXPIRY_CHECK_SHARE: Duration = Duration::from_millis(1);
 
-/// The time by which an administrator's knowledge of other shards may put a shard's time ahead of
-/// the node's clock. It covers nodes that know different medians after a restart. It is also the
-/// longest time for which a request waits for the shard's clock instead.
+/// How far a timestamp that an administrator saw on other shards may advance a shard's time past
+/// the node's clock. Allows for nodes with different medians after a restart. Also the longest that
+/// a request waits for the shard's clock instead.
 pub const CLIENT_AHEAD_MAX: Duration = Duration::from_secs(10);
 
-/// The same for a tenant, which can end others' leases earlier by so much. More than clocks differ
-/// under NTP, so that an honest request rarely waits.
+/// The corresponding limit for a tenant, which can expire other clients' leases this much earlier.
+/// Exceeds clock skew under NTP, so legitimate requests rarely wait.
 pub const TENANT_AHEAD_MAX: Duration = Duration::from_millis(100);
 
-/// The difference between a machine's clock and the median of the nodes' clocks that entries bear: leases and
-/// schedules may be off by so much when another node leads. Clocks that are set by NTP differ by milliseconds.
+/// Maximum offset from the cluster's median clock that is tolerated in entry timestamps. Leases and
+/// schedules may shift by this much after a leader change. Clocks synchronized by NTP differ by
+/// milliseconds.
 pub const CLOCK_OFF_MAX: Duration = Duration::from_secs(1);
 
-/// The interval at which a node compares its clock with those of the others. Meanwhile it counts the time by
-/// itself, which errs by less than a millisecond.
+/// How often a node compares clocks with its peers. In between it measures elapsed time locally,
+/// which drifts by less than a millisecond.
 pub const CLOCK_CHECK: Duration = Duration::from_secs(10);
 
-/// The same while no majority has answered yet: several times before the first election can end.
+/// Clock check interval until a quorum responds. Allows several tries during the first election.
 pub const CLOCK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The time that another node may take to tell its clock: not more than until an election, should one node be
-/// down. An answer is off by at most half of the time that it took.
+/// Timeout for reading a peer's clock. No longer than the election timeout, in case a node is down.
+/// A reading is off by at most half the round-trip time.
 pub const CLOCK_WAIT: Duration = Duration::from_millis(250);
 
-/// The part by which time is slower while entries are ahead of the clocks: an hour is gone in 16 hours, and
-/// leases last a sixteenth longer meanwhile.
+/// Slew divisor used while entry time is ahead of the clocks. A one-hour lead is absorbed in 16
+/// hours, during which leases last a sixteenth longer.
 pub const CLOCK_SLOWER: u64 = 16;
 
-/// The shortest time without service that counts as a gap: less than until a leader that was killed is replaced.
+/// The shortest outage that counts as a service gap. Less than a leader failover takes.
 pub const SERVICE_GAP_MIN: Duration = Duration::from_millis(500);
 
-/// The time for which a leader waits for a majority before it ends a gap.
+/// How long a leader waits for a quorum before closing a service gap.
 pub const RESUME_WAIT: Duration = Duration::from_secs(1);
 
-/// The time that one piece of a snapshot may take.
+/// Timeout for transferring one snapshot chunk.
 pub const SNAPSHOT_CHUNK_WAIT: Duration = Duration::from_secs(10);
 
-/// The time for which a stopping leader waits for another to take over.
+/// How long a leader that is shutting down waits for another node to take over.
 pub const HANDOVER_WAIT: Duration = Duration::from_millis(1500);
 
-/// The interval at which a node compares how many shards it leads with others: leads are uneven for
-/// so long after a node came back, and a look costs microseconds.
+/// How often a node compares its leader count with its peers'. Leadership is unbalanced for this
+/// long after a node rejoins. A check takes microseconds.
 pub const BALANCING_CHECK: Duration = Duration::from_secs(1);
 
-/// The pause between two hand-overs of one node: 256 shards that one node leads are spread over
-/// three in 40 s, and a client meets a shard without a leader seldom.
+/// Pause between a node's leadership transfers. Spreading 256 shards from one node over three takes
+/// 40 s, and clients rarely hit a leaderless shard.
 pub const BALANCING_NEXT: Duration = Duration::from_millis(200);
 
-/// The pause after a hand-over that failed: longer than an election takes, which it may have
-/// caused.
+/// Pause after a failed leadership transfer. Outlasts any election that it triggered.
 pub const BALANCING_REST: Duration = Duration::from_secs(10);
 
-/// Entries that a replica may lack and still be given the lead: one message.
+/// Maximum lag, in entries, of a leadership transfer target. Equal to one message.
 pub const BALANCING_LAG_MAX: u64 = APPEND_ENTRIES_MAX;
 
-/// The interval at which a node compares its replicas with the placement map, while something
-/// moves.
+/// How often a node reconciles its replicas with the placement map during a move.
 pub const PLACE_EVERY: Duration = Duration::from_millis(100);
 
-/// The same while nothing does: a look at 256 shards costs some 100 us.
+/// Reconciliation interval when nothing is moving. Checking 256 shards takes about 100 us.
 pub const PLACE_IDLE: Duration = Duration::from_secs(1);
 
-/// Looks at the system group alone, after a look at everything that found nothing to do: a shard
-/// that the node comes to lead later, with a change left undone, is found within so many
-/// [`PLACE_IDLE`].
+/// Number of passes that check only the system group after a full pass finds no work. If the node
+/// becomes leader of a shard with an unfinished change, it notices within this many [`PLACE_IDLE`]
+/// intervals.
 pub const PLACE_LOOKS: u32 = 10;
 
-/// Shards of one leader that are copied to other nodes at a time: a copy reads a whole state.
+/// Maximum shards that a leader copies concurrently. Each copy reads the shard's entire state.
 pub const MOVES_AT_ONCE: usize = 4;
 
-/// Entries that a replica may lack and still be counted as up to date when members change.
+/// Maximum lag, in entries, for a replica to count as caught up during a membership change.
 pub const CAUGHT_UP_LAG_MAX: u64 = 1000;
 
-/// Voters of the system group: five bear two failures, and more would only slow it down. The other
-/// nodes are its learners.
+/// Maximum voters in the system group. Five tolerate two failures, and more would only slow it
+/// down. The other nodes are learners.
 pub const SYSTEM_VOTERS_MAX: usize = 5;
 
-/// The time that a change of the placement map may take: as long as an election with a lost
-/// message.
+/// Timeout for a placement map update. Allows for an election with a lost message.
 pub const MAP_WAIT: Duration = Duration::from_secs(4);
 
-/// The interval at which a program that waits for a new cluster looks again: a commit takes less.
+/// Polling interval while waiting for a new cluster. Longer than a commit takes.
 pub const SERVED_AGAIN: Duration = Duration::from_millis(5);
 
-/// The time that the first election of a shard may take before it is repeated: all shards of a new cluster elect at
-/// once.
+/// Timeout before a shard's first election is retried. All shards in a new cluster hold elections
+/// concurrently.
 pub const FIRST_ELECTION_WAIT: Duration = Duration::from_secs(2);
 
-/// The time that a new cluster may take until all its shards have leaders; then the node says that
-/// it is ready all the same, and requests wait for the leaders.
+/// How long to wait for all shards in a new cluster to elect leaders. After that the node reports
+/// ready anyway, and requests wait for the leaders.
 pub const FOUNDING_WAIT: Duration = Duration::from_secs(10);
 
-/// The time for which a node waits for a newer copy of the placement map before it asks or tries
-/// again.
+/// How long a node waits for a newer placement map before requesting it or retrying.
 pub const MAP_AGAIN: Duration = Duration::from_millis(200);
 
-/// The time that the other replicas of a shard may take longer than the leader to compile a
-/// component that is uploaded. A replica that takes longer compiles when it applies the entry.
+/// How much longer than the leader other replicas may take to compile an upload. A slower replica
+/// compiles when it applies the entry.
 pub const COMPILE_AHEAD_WAIT: Duration = Duration::from_secs(3);
 
-/// The time for which a replica waits for parts of an upload that the leader has applied.
+/// How long a replica waits for upload parts that the leader has applied.
 pub const PARTS_WAIT: Duration = Duration::from_secs(2);
 
-/// The interval at which a replica looks for these parts.
+/// How often a replica polls for upload parts.
 pub const PARTS_AGAIN: Duration = Duration::from_millis(20);
 
-/// The time that another node may take to tell its placement map, its leads or its profiles.
+/// Timeout for fetching a peer's placement map, leader count or profiles.
 pub const MAP_ASK_WAIT: Duration = Duration::from_secs(2);
 
-/// Addresses at which a node that moved tells the members where it is, in one round: four for each of 16
-/// members. The next round begins seconds later.
-pub const ADDRESSES_TOLD_MAX: usize = 64;
+/// Maximum addresses contacted per round to announce a new address: four for each of 16 members.
+/// The next round starts seconds later.
+pub const ADDRESSES_SHOWN_MAX: usize = 64;
 
-/// The time that another process which runs as the same node may take to answer.
+/// Timeout when probing for another process running as the same node.
 pub const PROBE_WAIT: Duration = Duration::from_secs(2);
 
-/// The time for which a node that shall get a replica waits for the placement map that says so.
+/// How long a node asked to host a replica waits for the placement map that assigns it.
 pub const HOST_WAIT: Duration = Duration::from_secs(2);
 
-/// Entries between two snapshots; a pack counts as one.
+/// Entries between snapshots. A batch counts as one entry.
 pub const SNAPSHOT_EVERY: u64 = 100_000;
 
-/// Entries or packs kept behind a snapshot, so that a node which was away for a moment needs no snapshot.
+/// Entries or batches retained behind a snapshot, so that a node can catch up from the log after a
+/// brief outage.
 pub const LOG_KEEP: u64 = 20_000;
 
-/// Bytes of the logs of all shards of a node together, besides half of the size of its states: the 8 shards
-/// of a usual cluster then have what [`LOG_SINCE_PART`] and [`LOG_KEPT_PART`] allow, and half of it is left
-/// for writes that come while snapshots are made.
+/// Total log size limit for a node, in addition to half the size of its states. A typical cluster's
+/// 8 shards can use what [`LOG_SINCE_PART`] and [`LOG_KEPT_PART`] allow, with half left for writes
+/// that arrive while snapshots are built.
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
 
-/// A shard's log may have one of this many parts of [`LOG_BYTES_MAX`] since its last snapshot, 64 MiB: a
-/// snapshot of a state of that size is made in about a second.
+/// Divisor of [`LOG_BYTES_MAX`] that limits a shard's log since its last snapshot to 64 MiB.
+/// Snapshotting a state of that size takes about a second.
 pub const LOG_SINCE_PART: u64 = 16;
 
-/// A shard's log may have one of this many parts of [`LOG_BYTES_MAX`] behind its snapshot, 16 MiB: that is
-/// less than the snapshot of most states, which a node that was away gets otherwise.
+/// Divisor of [`LOG_BYTES_MAX`] that limits the log retained behind a snapshot to 16 MiB. That is
+/// smaller than most snapshots, which a lagging node would otherwise need.
 pub const LOG_KEPT_PART: u64 = 64;
 
-/// A log may have one of this many parts of its state's size, if that is more, on each side of its snapshot:
-/// so a large state is not copied for few writes.
+/// The log limits on each side of a snapshot are at least the state size divided by this, so that a
+/// few writes do not trigger a copy of a large state.
 pub const LOG_STATE_PART: u64 = 4;
 
-/// The interval at which a node looks at the bytes of its logs: at 100 MB of writes a second they are 25 MB
-/// longer than they may be.
+/// How often a node checks its log sizes. At 100 MB/s, the logs overshoot their limit by 25 MB.
 pub const LOG_LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The interval at which the states of a node give room on the disk back. Each look writes what is applied
-/// to the file, so that deleted rows do not wait there for more writes.
-pub const TIDY_EVERY: Duration = Duration::from_secs(60);
+/// How often a node's states reclaim disk space. Each pass flushes applied writes, so that deleted
+/// rows are reclaimed even if no more writes arrive.
+pub const VACUUM_EVERY: Duration = Duration::from_secs(60);
 
-/// The time for which a node that refused a stranger waits before it asks again who the members
-/// are.
+/// Minimum interval between membership refreshes triggered by rejecting an unknown peer.
 pub const LEARN_AGAIN: Duration = Duration::from_secs(1);
 
-/// Heartbeats of all shards that a node leads, together, to one other node: one each 2 ms. Up to 75
-/// shards each shard has seven a second. With more shards all of them together have 500 a second,
-/// which is about two a second each with 256. A leader that is killed is then replaced after 2 to 3 s
-/// instead of 0.6 to 1 s (`raft_config`), so that 256 idle shards cost little.
+/// Limits the heartbeats from one node to another to one per 2 ms, over all shards. With up to 75
+/// shards, each gets seven per second. Beyond that they share 500 per second, or about two each
+/// with 256. Failover then takes 2 to 3 s instead of 0.6 to 1 s (`raft_config`), but 256 idle
+/// shards remain cheap.
 pub const HEARTBEAT_SHARE: Duration = Duration::from_millis(2);
 
-/// Heartbeats after which a leader that nobody heard, or that heard nobody, no longer counts as one.
+/// Heartbeat intervals without contact after which a node is no longer considered the leader.
 pub const LEADER_SILENCE_MAX: u32 = 5;
 
-/// Shards of a node that are opened at the same time. Each takes a thread, and the memory that a
-/// thread allocates stays apart from that of other threads: 256 idle shards opened all at once took
-/// a tenth more memory.
+/// Maximum shards opened concurrently. Each uses a thread, and threads allocate from separate
+/// pools: opening 256 idle shards simultaneously used 10% more memory.
 pub const OPEN_AT_ONCE: usize = 4;
 
 /// The time over which the rate of applied entries is measured.
 pub const RATE_WINDOW: Duration = Duration::from_secs(5);
 
-/// The interval at which the last applied entry of each replica is noted.
+/// How often each replica's last applied index is sampled.
 pub const RATE_EVERY: Duration = Duration::from_secs(1);
 
-/// The interval at which a replica compares its digests with those of the other voters: a replica
-/// that differs serves wrong data for about so long.
+/// How often a replica compares digests with the other voters. A diverged replica serves incorrect
+/// data for about this long.
 pub const DIGEST_CHECK: Duration = Duration::from_secs(1);
 
-/// The time that another replica may take to tell its digests.
+/// Timeout for fetching another replica's digests.
 pub const DIGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// Digests asked for at once: the 65,536 that a replica keeps are searched in three rounds.
+/// Maximum digests per request. Searching the 65,536 that a replica keeps takes three rounds.
 pub const DIGESTS_ASKED_MAX: usize = 64;
 
-/// The time for which a replica without a state waits before it asks the next one for a snapshot.
+/// How long a replica with no state waits before requesting a snapshot from the next peer.
 pub const FETCH_AGAIN: Duration = Duration::from_secs(1);
 
-/// The time for which a snapshot is made at full speed after another replica has asked for it: that replica asks all
-/// other nodes before it asks again.
-pub const SNAPSHOT_HURRY: Duration = Duration::from_secs(15);
+/// How long snapshot creation is unthrottled after a replica requests one. That replica tries all
+/// other nodes before retrying this one.
+pub const SNAPSHOT_BOOST: Duration = Duration::from_secs(15);
 
-/// The time for which a snapshot that another replica fetches is kept for its next piece, though a
-/// newer one has replaced it: its file takes room on the disk.
+/// How long a superseded snapshot is kept for a replica to fetch its next chunk. Limited because
+/// the file uses disk space.
 pub const OUTGOING_KEEP: Duration = Duration::from_secs(30);
 
-/// Prefixes with a budget. A node compares the keys of each request with all of them. One more is refused.
+/// Maximum prefixes with a budget. A node matches each request's keys against all of them.
 pub const BUDGETS_MAX: usize = 256;
 
-/// The time for which a request waits for its budget before the client must ask again: well below
-/// the time that a client waits for one answer.
+/// How long a request waits for its budget before the client must retry. Well below the client's
+/// attempt timeout.
 pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
 
-/// A token bucket holds the units of this time. Fuel and response bytes are charged afterwards, so
-/// this bounds the number of expensive requests that begin before the first one is charged.
+/// Token bucket capacity, expressed as refill time. Fuel and response bytes are charged afterward,
+/// so this limits how many expensive requests start before the first is charged.
 pub const BUDGET_BURST: Duration = Duration::from_millis(100);
 
-/// The least units per second for keep-alives and sessions: a client with a tiny budget must still
-/// be able to open its sessions and to keep some leases.
+/// Minimum units per second for keep-alives and sessions. A client with a tiny budget must still be
+/// able to open sessions and renew a few leases.
 pub const UPKEEP_UNITS_MIN: u32 = 100;
 
-/// Bytes of large responses that a node holds for one tenant until they are sent.
+/// Maximum bytes of unsent large responses per tenant on a node.
 pub const TENANT_RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Smaller responses do not count for that bound. Their number is bounded by the transport.
+/// Smaller responses are exempt from the tenant limit. The transport bounds their number.
 pub const LARGE_RESPONSE_BYTES: usize = 16 << 10;

@@ -1,8 +1,8 @@
 //! A client inside the node's own process.
 //!
-//! Promises that a request which this node can answer costs no message: it is a function call.
-//! Requests to other nodes go through the node's own transport, for members are admitted as
-//! clients. A node that is alone has [`NoNetwork`] as its transport.
+//! Guarantees that requests this node can serve are direct function calls. Requests to other nodes
+//! use the node's transport, since members are also accepted as clients. A standalone node uses
+//! [`NoNetwork`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -20,28 +20,28 @@ use crate::context::NodeContext;
 use crate::node::{ShardedRaftNode, handle};
 
 impl ShardedRaftNode {
-    /// Returns a client of the cluster that this node belongs to, in its process. Made once; the
-    /// node must know its cluster's map, or another node must run that does.
+    /// Returns an in-process client for this node's cluster, creating it on first use. This node or
+    /// another running node must have the placement map.
     pub async fn client(&self) -> Result<Client, ConnectError> {
         let make = async {
             let opener = self.context().opener();
             let (own, transport) = (opener.identity.address, opener.transport.clone());
             let (node, looks) = (Arc::downgrade(self.context()), AtomicU64::new(0));
             let local = LocalTransport { own, node, transport, looks };
-            // The client learns the other nodes from this one, and stays with this one for requests
-            // that any node can answer.
+            // The client discovers peers from this node, and prefers it for requests that any node
+            // can serve.
             Client::over(Arc::new(local), vec![own], Options::default()).await
         };
         self.own_client().get_or_try_init(|| make).await.cloned()
     }
 }
 
-/// Reaches the node itself by function call, others through the node's transport.
+/// Calls the local node directly and reaches other nodes through its transport.
 struct LocalTransport {
     own: PeerAddr,
     node: Weak<NodeContext>,
     transport: Arc<dyn Transport>,
-    /// Times that the client looked if the node itself lives.
+    /// Number of liveness checks on the local node.
     looks: AtomicU64,
 }
 
@@ -88,7 +88,7 @@ impl Transport for LocalTransport {
     }
 }
 
-/// The transport of a node that is alone.
+/// The transport for a standalone node.
 pub struct NoNetwork(pub PeerAddr);
 
 impl Transport for NoNetwork {
@@ -115,7 +115,7 @@ impl ShardedRaftNode {
     async fn at_hand(&self) -> Result<Client, RequestError> {
         self.client().await.map_err(|error| match error {
             ConnectError::Request { source } => source,
-            // A local client has neither ticket nor socket that could be wrong.
+            // Ticket and socket errors cannot occur in a local client.
             _ => RequestError::Protocol,
         })
     }

@@ -1,8 +1,8 @@
-//! The node itself: started from a folder, answering as a [`Handler`], stopped gracefully.
+//! The node lifecycle: startup, serving requests as a [`Handler`], and graceful shutdown.
 //!
-//! Promises that a stopped node leaves no task behind, and that nothing acknowledged depends on a
-//! graceful stop. The state that the other rooms share is [`NodeContext`]; the node starts and
-//! stops it.
+//! Guarantees that no task outlives the node, and that acknowledged writes do not depend on a
+//! graceful shutdown. The node starts and stops [`NodeContext`], the state shared by the other
+//! modules.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -19,7 +19,7 @@ use aspen_core::protocol::{
 };
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
-use aspen_store::{Log, lacks_room};
+use aspen_store::{Log, lacks_space};
 use bytes::Bytes;
 use futures::future::{join_all, select};
 use futures::stream::{self, StreamExt};
@@ -27,13 +27,13 @@ use snafu::ResultExt;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::sleep;
 
-use crate::across;
 use crate::authorization::{self, audit};
 use crate::clock::NodeClock;
 use crate::config::{NodeConfig, Timing, raft_config};
 use crate::context::{Access, MemberTransport, NodeContext, ReplicaOpener, led};
+use crate::cross_shard;
+use crate::directory::Identity;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
-use crate::folder::Identity;
 use crate::limits::{ACCESS_AGE_MAX, FOUNDING_WAIT, HANDOVER_WAIT, OPEN_AT_ONCE};
 use crate::peer::PlacementMap;
 use crate::peer_requests;
@@ -45,11 +45,11 @@ use crate::requests;
 /// A running node: replicas of many shards, each a member of its shard's Raft group, behind one
 /// interface ([`aspen_client::KeyValueStore`]).
 ///
-/// Costs that grow with the number of shards, though no client asks for anything, are paid once for
-/// all shards: one log with one writer, one clock for heartbeats, one clock for digest checks (a
-/// shard with nothing new since all voters agreed is not asked), a few threads for apply and flush, a
-/// small memory for each SQLite connection (`.cargo/config.toml`). Several shards are opened at a
-/// time, and all leads are handed over at once when the node stops.
+/// Shards share the resources that would otherwise grow with their number even when idle: one log
+/// and writer, one heartbeat timer, one digest check timer (which skips shards unchanged since all
+/// voters agreed), and a few apply and flush threads. Each SQLite connection uses little memory
+/// (`.cargo/config.toml`). Shards are opened in parallel, and leadership is transferred for all of
+/// them concurrently at shutdown.
 pub struct ShardedRaftNode {
     context: Arc<NodeContext>,
     own_client: OnceCell<Client>,
@@ -64,7 +64,7 @@ impl ShardedRaftNode {
         transport: Arc<dyn Transport>,
         functions: Arc<WasmFunctions>,
     ) -> BoxFuture<Result<Arc<ShardedRaftNode>, NodeError>> {
-        // Boxed, so that this crate alone compiles it, and not each program again.
+        // Boxed so that it is compiled once in this crate instead of in every binary.
         Box::pin(Self::start_open(config, log, transport, functions))
     }
 
@@ -106,9 +106,9 @@ impl ShardedRaftNode {
         Ok(node)
     }
 
-    /// Creates the cluster: this node and `members` are its nodes from the start. Once per cluster;
-    /// doing it again changes nothing. Returns before the cluster is complete: the others must run
-    /// too.
+    /// Bootstraps a cluster consisting of this node and `members`. Needed once per cluster, and
+    /// idempotent. Returns before the cluster is ready, which requires the other nodes to be
+    /// running.
     pub async fn initialize(&self, members: &[(NodeId, PeerAddr)]) -> Result<(), NodeError> {
         let node = &self.context;
         let members = || members.iter().map(|(id, address)| (*id, address.to_string()));
@@ -122,8 +122,8 @@ impl ShardedRaftNode {
         Ok(())
     }
 
-    /// Enforces the tag rule on calls, queries and schedules that this node receives: a function that
-    /// touches a key without the tag of the call's key faults, even if both are on one shard.
+    /// Enforces the tag rule on calls, queries and schedules that this node receives. A function
+    /// faults if it accesses a key whose tag differs from the call's, even on the same shard.
     pub fn check_tags(&self) {
         self.context.check_tags();
     }
@@ -134,20 +134,20 @@ impl ShardedRaftNode {
         self.context.pretend_protocol(version);
     }
 
-    /// Lets this node log each request that takes `limit` or longer, but for watches, at level `warn` of `aspen_node::slow`.
+    /// Logs requests that take `limit` or longer, except watches, to `aspen_node::slow` at level
+    /// `warn`.
     pub fn log_slow_requests(&self, limit: Duration) {
-        self.context.figures().log_slow(limit);
+        self.context.recorder().log_slow(limit);
     }
 
-    /// Waits until a new cluster answers requests for the shards on this node, or some seconds.
+    /// Waits up to several seconds for a new cluster to serve the shards on this node.
     pub async fn founded(&self) {
-        // If not, requests wait.
+        // After a timeout, requests wait instead.
         let _ = placement::is_served(&self.context, FOUNDING_WAIT).await;
     }
 
-    /// Stops gracefully: hands the leads over while clients are still answered, then refuses new
-    /// requests, finishes what is under way and closes the storage. Nothing acknowledged depends on
-    /// it.
+    /// Shuts down gracefully: transfers leadership while still serving clients, then rejects new
+    /// requests, finishes in-flight work and closes the storage. Not required for durability.
     pub fn stop(&self) -> BoxFuture<()> {
         Box::pin(stop(self.context.clone()))
     }
@@ -162,17 +162,17 @@ impl ShardedRaftNode {
         self.context.cluster()
     }
 
-    /// Returns the router: which shard has which key.
+    /// Returns the router, which maps keys to shards.
     pub fn router(&self) -> ShardRouter {
         self.context.router()
     }
 
-    /// Returns the placement map, as this node knows it.
+    /// Returns this node's copy of the placement map.
     pub fn map(&self) -> Arc<PlacementMap> {
         self.context.map()
     }
 
-    /// Waits until this node's copy of the placement map is of a later epoch.
+    /// Waits until this node's placement map is newer than `epoch`.
     pub async fn map_after(&self, epoch: u64) -> Arc<PlacementMap> {
         let mut changes = self.context.map_changes();
         // Fails only when the node is gone.
@@ -180,15 +180,15 @@ impl ShardedRaftNode {
         self.map()
     }
 
-    /// Tells the members, and writes into the placement map, that this node is reached at the address of its
-    /// folder. `hints` are addresses of members that may be newer than those of the map. Returns true once
-    /// the map has the address.
-    pub async fn tell_address(&self, hints: &[PeerAddr]) -> bool {
-        placement::tell_address(&self.context, hints).await
+    /// Announces the address in this node's data directory to the members and writes it to the
+    /// placement map. `hints` are member addresses that may be newer than the map's. Returns true
+    /// once the map has the address.
+    pub async fn announce_address(&self, hints: &[PeerAddr]) -> bool {
+        placement::announce_address(&self.context, hints).await
     }
 
-    /// Returns true if the node has heard from the leader of the system group lately: then it is in touch with
-    /// its cluster. The leader that a folder remembers does not count.
+    /// Returns true if the node has recently heard from the system group's leader, which shows that
+    /// it is connected to its cluster. A leader recorded only on disk does not count.
     pub fn is_led(&self) -> bool {
         let system = self.context.replica(ShardId::SYSTEM);
         system.is_some_and(|system| system.live_leader().is_some())
@@ -199,30 +199,30 @@ impl ShardedRaftNode {
         self.context.leads(shard)
     }
 
-    /// Returns the status of the replica of `shard`, if there is one or shall be one.
+    /// Returns the status of the replica of `shard`, if one exists or is assigned to this node.
     pub fn shard_status(&self, shard: ShardId) -> Option<ReplicaStatus> {
         self.context.shard_status(shard)
     }
 
-    /// Returns the resources of the replica of `shard` that must not stay: for a search for leaks.
+    /// Returns the temporary resources held by the replica of `shard`, for leak detection.
     pub async fn held(&self, shard: ShardId) -> Option<HeldResources> {
         self.context.replica(shard)?.held().await
     }
 
-    /// Returns the reason why the node's disk has stopped the log or a replica, if it has: only a restart
-    /// of the node, with room on the disk, brings them back.
+    /// Returns the disk error that stopped the log or a replica, if any. Recovery requires
+    /// restarting the node with free disk space.
     pub fn disk_failure(&self) -> Option<String> {
         let failed = self.context.replicas().filter_map(|replica| replica.reader.failed());
-        let mut full = failed.filter(|reason| lacks_room(reason));
+        let mut full = failed.filter(|reason| lacks_space(reason));
         self.context.opener().log.failed().or_else(|| full.next())
     }
 
-    /// Returns the figures of this node, for monitoring.
+    /// Returns this node's metrics.
     pub fn metrics(&self) -> NodeMetrics {
         requests::metrics(&self.context)
     }
 
-    /// Adds a part of a backup to a shard of this node, which serves nobody yet.
+    /// Restores part of a backup into a shard, before the node starts serving.
     pub async fn restore(&self, shard: ShardId, part: RestoredPart) -> Result<(), ErrorReply> {
         let home = led(&self.context, shard)?;
         let command = Command::Restore(Box::new(part));
@@ -256,7 +256,7 @@ async fn stop(node: Arc<NodeContext>) {
     let _ = node.opener().log.clone().close().await;
 }
 
-/// Gives away the lead of every shard; also of those that another node gives to this one meanwhile.
+/// Transfers leadership of every shard, including any that this node acquires in the meantime.
 async fn hand_over_leads(node: &NodeContext) {
     let mut given = BTreeSet::new();
     loop {
@@ -287,7 +287,7 @@ async fn open_replicas(node: &Arc<NodeContext>) -> Result<(), NodeError> {
             async move { placement::open_replica(&node, shard).await }
         })
         .buffered(OPEN_AT_ONCE);
-    // All opens end before an error is returned: what is open can be closed then.
+    // Let all opens finish before returning an error, so that the replicas can be closed.
     let mut all = Ok(());
     while let Some(opened) = opened.next().await {
         all = all.and(opened);
@@ -295,7 +295,7 @@ async fn open_replicas(node: &Arc<NodeContext>) -> Result<(), NodeError> {
     all
 }
 
-/// Starts the tasks that end with the node.
+/// Spawns the tasks that run for the node's lifetime.
 fn spawn_tasks(node: &Arc<NodeContext>, timing: &Timing, heartbeat: Duration) {
     let (tasks, weak) = (node.tasks(), || Arc::downgrade(node));
     tasks.spawn(placement::follow(weak()));
@@ -306,17 +306,17 @@ fn spawn_tasks(node: &Arc<NodeContext>, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(periodic::compare_clocks(weak()));
     tasks.spawn(periodic::tick(weak()));
     tasks.spawn(node.admission().clone().run());
-    tasks.spawn(across::sweep(weak()));
+    tasks.spawn(cross_shard::sweep(weak()));
     tasks.spawn(periodic::check_digests(weak(), timing.digest_check));
     tasks.spawn(periodic::note_rates(weak()));
     tasks.spawn(periodic::note_freshness(weak()));
     tasks.spawn(periodic::bound_logs(weak()));
-    tasks.spawn(periodic::tidy_states(weak(), timing.tidy));
+    tasks.spawn(periodic::vacuum_states(weak(), timing.vacuum));
     tasks.spawn(periodic::balance_leaders(weak()));
     tasks.spawn(placement::learn(weak(), node.access().refused()));
 }
 
-/// Answers a request of `from` to a node.
+/// Handles a request sent by `from`.
 pub(crate) fn handle(
     node: Arc<NodeContext>,
     from: Origin,
@@ -337,9 +337,10 @@ pub struct NodeHandler(pub Arc<ShardedRaftNode>);
 impl Handler for NodeHandler {
     fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String> {
         let node = &self.0.context;
-        let what = if purpose == Purpose::Client { "is no client" } else { "is no node" };
+        let what = if purpose == Purpose::Client { "is not a client" } else { "is not a node" };
         let admitted = node.access().admit(from.id, purpose);
-        admitted.inspect_err(|_| audit::note_refusal(node, AuditKind::Stranger, from, what))?;
+        admitted
+            .inspect_err(|_| audit::note_refusal(node, AuditKind::Unauthenticated, from, what))?;
         let client = node.access().grants().find(from.id).filter(|_| purpose == Purpose::Client);
         client.map_or(Ok(()), |client| authorization::lasts(node, &client)).map_err(|_| {
             audit::note_refusal(node, AuditKind::Denial, from, "has no permission any more");
@@ -354,7 +355,8 @@ impl Handler for NodeHandler {
     fn dismissed(&self, from: PeerId, purpose: Purpose) -> BoxFuture<()> {
         let opener = self.0.context.opener();
         let (access, clock) = (opener.transport.access.clone(), opener.clock.clone());
-        // The connection must not hold the permissions: a change waits until nothing does.
+        // Do not hold the permissions for the connection's lifetime: updates wait for their
+        // release.
         let client = access.grants().find(from).filter(|_| purpose == Purpose::Client);
         let (until, counted) = client.map(|it| (it.grant.until, it.account.connect())).unzip();
         Box::pin(async move {
@@ -370,7 +372,7 @@ impl Handler for NodeHandler {
     }
 
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes> {
-        // The connection of a removed node ends too, but it may have sent more.
+        // A removed node is disconnected, but it may have already sent more requests.
         if purpose != Purpose::Client && !self.0.context.access().is_member(from.id) {
             return Box::pin(std::future::ready(peer_requests::refuse_non_member()));
         }

@@ -1,8 +1,8 @@
-//! The messages between nodes, and the client side of them.
+//! Messages between nodes, and the client that sends them.
 //!
-//! Every message carries the cluster and the shard, so that a node of another cluster or a wrong
-//! route gets an error and never reaches a log. [`ShardNetwork`] makes the connections,
-//! [`PeerReplica`] is one of them. Leaves out the answers (`peer_requests`).
+//! Every message carries the cluster and shard ids, so a foreign or misrouted message is rejected
+//! before it reaches a log. [`ShardNetwork`] creates [`PeerReplica`] connections. Out of scope: the
+//! handlers (`peer_requests`).
 
 mod client;
 mod compile_message;

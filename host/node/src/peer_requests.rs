@@ -1,7 +1,6 @@
-//! Answers to other nodes.
+//! Handlers for requests from other nodes.
 //!
-//! `serve.rs` is the one match over all messages; `leader.rs` answers the requests that only the
-//! leader of a shard answers.
+//! `serve.rs` dispatches all messages; `leader.rs` handles those that require the shard's leader.
 
 mod leader;
 mod serve;

@@ -1,7 +1,7 @@
-//! Tasks that a node does again and again, by its own clock.
+//! Periodic background tasks.
 //!
-//! Each ends when the node is gone. Leaves out the tasks about the placement map (`placement`) and
-//! about transactions across shards (`across/sweep.rs`).
+//! Each task stops when the node is dropped. Out of scope: tasks for the placement map
+//! (`placement`) and cross-shard transactions (`cross_shard/sweep.rs`).
 
 mod clocks;
 mod digest_checks;
@@ -11,7 +11,7 @@ mod leader_balancing;
 mod log_bounds;
 mod rates;
 mod ticks;
-mod tidying;
+mod vacuum;
 
 pub use clocks::compare_clocks;
 pub use digest_checks::check_digests;
@@ -21,4 +21,4 @@ pub use leader_balancing::balance_leaders;
 pub use log_bounds::bound_logs;
 pub use rates::note_rates;
 pub use ticks::tick;
-pub use tidying::tidy_states;
+pub use vacuum::vacuum_states;

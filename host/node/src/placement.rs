@@ -1,10 +1,10 @@
-//! The placement map, and opening, moving and deleting replicas as the map says.
+//! Maintains the placement map, and opens, moves and deletes replicas to match it.
 //!
-//! `map.rs` keeps this node's copy and changes the map, `change.rs` makes the changes of an
-//! operator, `founding.rs` creates the cluster. `reconcile.rs` looks for work about each shard: a
-//! replica opens or goes (`host.rs`), the members of a group change (`steer.rs`, towards
-//! `wanted.rs`). `address.rs` moves this node to another address, `recover.rs` fetches a state that is lost, `members.rs` learns the members that
-//! came later.
+//! `map.rs` caches and updates the map, `change.rs` applies operator changes, and `founding.rs`
+//! bootstraps the cluster. `reconcile.rs` finds pending work for each shard: opening or deleting a
+//! replica (`host.rs`), or changing membership (`steer.rs`) toward its target (`wanted.rs`).
+//! `address.rs` handles address changes, `recover.rs` refetches lost state, and `members.rs`
+//! discovers new members.
 
 mod address;
 mod change;
@@ -17,7 +17,7 @@ mod recover;
 mod steer;
 mod wanted;
 
-pub use address::{is_running, tell_address};
+pub use address::{announce_address, is_running};
 pub use change::{Joining, change, check_invitation, check_proof};
 pub use founding::{create_group, found_map, is_served};
 pub use host::{host, open_replica};

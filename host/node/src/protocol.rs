@@ -1,11 +1,11 @@
-//! The version gate: the protocol version that all nodes know, as a value of the system group.
+//! The version gate: the protocol version that all nodes support, stored in the system group.
 //!
-//! A new cluster has the version of its bootstrap node. `aspen cluster upgrade` raises the version
-//! once every node reports that it knows the newer one; until then a node can be downgraded.
+//! A new cluster starts at its bootstrap node's version. `aspen cluster upgrade` raises the version
+//! once every node supports the newer one. Until then, nodes can be downgraded.
 //!
-//! Guarantees that no node joins a cluster whose version it does not know. A join commits only if
-//! the version is unchanged, and a new version commits only if the placement map is unchanged, so
-//! neither can overtake the other. Out of scope: function profiles (`functions/profile.rs`).
+//! Guarantees that no node joins a cluster whose version it does not support. A join commits only
+//! if the version is unchanged, and a new version commits only if the placement map is unchanged,
+//! so the two cannot race. Out of scope: function profiles (`functions/profile.rs`).
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
@@ -19,7 +19,7 @@ use crate::system;
 /// The key of the version in the system group.
 pub const PROTOCOL_KEY: &str = "protocol";
 
-/// Fails unless all nodes can follow a request, including the node that it adds.
+/// Fails unless all nodes support a request, including any node that it adds.
 pub async fn check(node: &NodeContext, request: &Request) -> Result<(), ErrorReply> {
     if let Some(knows) = of_joining_node(request) {
         return may_join(system::latest::<u32>(node, PROTOCOL_KEY).await?.value, knows);
@@ -30,7 +30,7 @@ pub async fn check(node: &NodeContext, request: &Request) -> Result<(), ErrorRep
     }
 }
 
-/// Returns the version that a joining node knows; `None` if the request adds no node.
+/// Returns a joining node's version, or `None` if the request does not add a node.
 pub fn of_joining_node(request: &Request) -> Option<u32> {
     match request {
         Request::Join { version, .. } => Some(*version),
@@ -40,15 +40,16 @@ pub fn of_joining_node(request: &Request) -> Option<u32> {
     }
 }
 
-/// Fails unless a node that `knows` a version may join a cluster that has `version`.
+/// Fails unless a node that supports version `knows` may join a cluster at `version`.
 pub fn may_join(version: u32, knows: u32) -> Result<(), ErrorReply> {
     let reason = format!(
-        "the cluster has protocol version {version}, which this program does not know: upgrade Aspen here"
+        "the cluster has protocol version {version}, which this binary does not know: upgrade \
+         Aspen here"
     );
     if knows >= version { Ok(()) } else { Err(ErrorReply::Invalid { reason }) }
 }
 
-/// Gives the cluster a version, for good. Fails unless the cluster has that version or every node knows it.
+/// Permanently raises the cluster to `version`, if needed. Fails unless every node supports it.
 async fn require(node: &NodeContext, version: u32) -> Result<(), ErrorReply> {
     if system::latest::<u32>(node, PROTOCOL_KEY).await?.value >= version {
         return Ok(());
@@ -59,7 +60,7 @@ async fn require(node: &NodeContext, version: u32) -> Result<(), ErrorReply> {
     raise(node, &placement, version).await
 }
 
-/// Commits a version that all nodes of `asked` know. Fails if the cluster has other nodes by then.
+/// Commits a version that all nodes in `asked` support. Fails if the node set has since changed.
 pub async fn raise(node: &NodeContext, asked: &Placement, version: u32) -> Result<(), ErrorReply> {
     let change = |present: &mut u32, _: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
         if *present >= version {

@@ -1,4 +1,4 @@
-//! Quorum-loss recovery: the state of a cluster, from the data directories of stopped nodes.
+//! Quorum-loss recovery: rebuilds a cluster's state from the data directories of stopped nodes.
 //!
 //! ```text
 //! n1   s0 up to 90   s1 up to 41              s0 from n1, complete: two of three voters are here
@@ -30,8 +30,8 @@ use serde::de::DeserializeOwned;
 use snafu::{ResultExt, ensure};
 
 use crate::authorization::BUDGETS_KEY;
+use crate::directory::shard_directory;
 use crate::error::{NodeError, RaftSnafu, SourcesSnafu};
-use crate::folder::shard_folder;
 use source::for_each_entry;
 
 pub use source::{LogEnd, RecoverySource};
@@ -42,7 +42,7 @@ pub use transactions::{DoubtKind, DoubtfulTransaction};
 pub struct Recovered {
     pub cluster: u128,
     pub router: ShardRouter,
-    /// The shards of which a replica could be read, in order.
+    /// The shards that had a readable replica, in order.
     pub shards: Vec<RecoveredShard>,
     /// The access policy; `None` if no replica of the system group could be read.
     pub policy: Option<Policy>,
@@ -57,7 +57,7 @@ pub struct RecoveredShard {
     pub shard: ShardId,
     /// The node whose replica was used.
     pub node: NodeId,
-    /// The entry time of the state. It has every write that was acknowledged before this time.
+    /// The state's entry time. The state includes every write acknowledged before this time.
     pub time: Timestamp,
     /// True if a quorum of the voters was among the sources, so no acknowledged write is lost.
     pub is_complete: bool,
@@ -72,7 +72,7 @@ impl std::fmt::Debug for RecoveredShard {
 }
 
 impl Recovered {
-    /// Returns the shards of which no source has a readable replica.
+    /// Returns the shards for which no source has a readable replica.
     pub fn missing(&self) -> Vec<ShardId> {
         self.router.all().filter(|id| self.shards.iter().all(|it| it.shard != *id)).collect()
     }
@@ -83,7 +83,7 @@ impl Recovered {
 /// needs a stack of [`aspen_store::APPLY_STACK_BYTES`].
 ///
 /// # Errors
-/// [`NodeError::Sources`] unless the sources are different nodes of one cluster.
+/// Returns [`NodeError::Sources`] unless the sources are distinct nodes of the same cluster.
 pub async fn recover(
     sources: &[RecoverySource],
     scratch: &Path,
@@ -96,11 +96,11 @@ pub async fn recover(
         let mut replicas: Vec<_> = sources.iter().map(|it| (it, it.log.shard(shard))).collect();
         replicas.retain(|(_, log)| log.last().is_some());
         replicas.sort_by_key(|(_, log)| std::cmp::Reverse(log.last()));
-        // A replica with a promise lacks entries that it once acknowledged.
+        // If `promised` is set, the replica is missing entries that it acknowledged.
         let whole = replicas.iter().filter(|(_, log)| log.promised().is_none());
         let mut present: BTreeSet<u64> = whole.map(|(it, _)| it.identity.node.get()).collect();
         for (source, log) in replicas {
-            let (node, dir) = (source.identity.node, shard_folder(scratch, shard));
+            let (node, dir) = (source.identity.node, shard_directory(scratch, shard));
             let dir = dir.with_extension(node.to_string());
             match rebuild(source, shard, router, &dir, functions).await {
                 Ok(state) => {

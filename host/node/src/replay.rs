@@ -1,8 +1,8 @@
-//! One entry of a stopped node's log, run once more: its reads, writes, log lines and outcome.
+//! Replays one entry from a stopped node's log and reports its reads, writes, logs and outcome.
 //!
-//! Promises the same result as then, by the same code on the same state: the entry has time, chance
-//! and caller in it. The node's files stay as they are. Leaves out entries that only the snapshot
-//! holds any more, and calls across shards, whose function ran in the background.
+//! Guarantees the original result: the same code runs on the same state, and the entry supplies the
+//! timestamp, random seed and caller. The node's files are not modified. Out of scope: entries
+//! already compacted into a snapshot, and cross-shard calls, which ran in the background.
 
 use std::ops::Range;
 use std::panic::resume_unwind;
@@ -24,41 +24,41 @@ use futures::executor::block_on;
 use openraft::RaftLogReader;
 use snafu::{OptionExt, ResultExt, Snafu, ensure};
 
-use crate::error::FolderError;
-use crate::folder::Folder;
+use crate::directory::Directory;
+use crate::error::DirectoryError;
 
 /// Entries read at a time.
 const READ_ENTRIES: u64 = 256;
 
-/// The report of an entry that was run again.
+/// The result of replaying an entry.
 #[derive(Debug)]
 pub struct ReplayReport {
     pub entry: Entry,
     pub outcome: Outcome,
-    /// For a call: the component, its reads, writes and log lines, and the fuel it used. `None` if
-    /// the call was not run: it was refused, or repeats a request.
+    /// For a call, its component, reads, writes, log lines and fuel used. `None` if the call did
+    /// not run because it was rejected or a duplicate.
     pub call: Option<(ComponentHash, DryRun, Fuel)>,
     /// The call and the caller who scheduled it, if a schedule made the call.
     pub scheduled: Option<(Call, Caller)>,
 }
 
-/// An entry cannot be run again.
+/// An entry cannot be replayed.
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum ReplayError {
-    /// The folder cannot be used.
+    /// The directory cannot be used.
     #[snafu(display("{source}"))]
-    ReplayFolder { source: FolderError },
-    /// The shard has no replica there.
+    ReplayDirectory { source: DirectoryError },
+    /// The directory has no replica of the shard.
     #[snafu(display("{} has no replica of {shard}", path.display()))]
     NoReplica { path: PathBuf, shard: ShardId },
-    /// Log, snapshot or state cannot be read.
+    /// The log, snapshot or state cannot be read.
     #[snafu(display("{source}"))]
     ReplayStore { source: StoreError },
     /// The entry cannot be read or applied.
     #[snafu(display("cannot {what}: {source}"))]
     ReplayIo { what: &'static str, source: io::Error },
-    /// The engine for functions does not start.
+    /// The function engine failed to start.
     #[snafu(display("{source}"))]
     ReplayEngine { source: EngineError },
     /// The entry is not in the log.
@@ -66,21 +66,20 @@ pub enum ReplayError {
     NotThere {
         shard: ShardId,
         index: u64,
-        /// The entries that can be run again.
+        /// The entries that can be replayed.
         there: Range<u64>,
     },
-    /// Raft made the entry for itself.
+    /// The entry is internal to Raft.
     #[snafu(display("entry {index} of {shard} is Raft's own: it names a leader or members"))]
     NotOurs { shard: ShardId, index: u64 },
 }
 
-/// Runs entry `index` of `shard` again, from the folder of a node that does not run; a pack has a report for each of
-/// its entries. Takes the time
-/// of all entries since the snapshot, and as much room in the system's folder for temporary files
-/// as the shard's state.
+/// Replays entry `index` of `shard` from a stopped node's directory, returning one report per entry
+/// in the batch. Reapplies all entries since the snapshot, and needs space for a copy of the
+/// shard's state in the system's temporary directory.
 pub fn replay(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayReport>, ReplayError> {
     thread::scope(|scope| {
-        // Functions need the stack that they have in apply.
+        // Functions need the same stack size as in apply.
         let thread = thread::Builder::new().stack_size(APPLY_STACK_BYTES);
         let thread = thread.spawn_scoped(scope, || replay_here(data, shard, index));
         let thread = thread.context(ReplayIoSnafu { what: "start a thread" })?;
@@ -89,12 +88,13 @@ pub fn replay(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayRepor
 }
 
 fn replay_here(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayReport>, ReplayError> {
-    let folder = Folder::open_existing(data).context(ReplayFolderSnafu)?;
-    let identity = folder.identity().context(ReplayFolderSnafu)?;
-    let from = folder.shard(shard);
+    let directory = Directory::open_existing(data).context(ReplayDirectorySnafu)?;
+    let identity = directory.identity().context(ReplayDirectorySnafu)?;
+    let from = directory.shard(shard);
     ensure!(from.exists(), NoReplicaSnafu { path: data, shard });
-    let scratch = tempfile::tempdir().context(ReplayIoSnafu { what: "make a temporary folder" })?;
-    let log_file = folder.log_file().context(ReplayFolderSnafu)?;
+    let scratch =
+        tempfile::tempdir().context(ReplayIoSnafu { what: "make a temporary directory" })?;
+    let log_file = directory.log_file().context(ReplayDirectorySnafu)?;
     let log = Log::open(log_file, identity.store()).context(ReplayStoreSnafu)?;
     let router = ShardRouter::new(identity.shards).ok();
     let config = StateConfig {
@@ -125,7 +125,7 @@ fn run(
 ) -> Result<Vec<ReplayReport>, ReplayError> {
     let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
     let (first, end) = (after(replay.applied()), after(log.last()));
-    // The log is deleted only up to a snapshot: otherwise that snapshot is damaged.
+    // The log is only purged up to a snapshot, so a gap means that snapshot is corrupt.
     let there = if after(log.purged()) <= first { first..end } else { end..end };
     ensure!(there.contains(&index), NotThereSnafu { shard, index, there });
     let functions = WasmFunctions::new(Options::default()).context(ReplayEngineSnafu)?;

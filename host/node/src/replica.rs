@@ -1,10 +1,10 @@
 //! One replica of one shard: a member of the shard's Raft group, and a way to read its state.
 //!
-//! The files of this room each add one part to [`Replica`] (`parts.rs`): proposing (`propose.rs`),
-//! reading (`read.rs`), the members and the leader (`members.rs`), handing the lead over
-//! (`lead.rs`), the status (`status.rs`), snapshots in transit (`snapshots.rs`), open views
-//! (`open_views.rs`), the clients that wait for changes (`watchers.rs`), gaps in the service (`service.rs`), the bytes of the log (`log_bytes.rs`) and the
-//! comparison of digests (`digest_check.rs`). Leaves out how a replica is opened (`context/opener.rs`).
+//! Each file in this module extends [`Replica`] (`parts.rs`): proposals (`propose.rs`), reads
+//! (`read.rs`), membership (`members.rs`), leadership transfer (`lead.rs`), status (`status.rs`),
+//! snapshot transfer (`snapshots.rs`), open views (`open_views.rs`), watchers (`watchers.rs`),
+//! service gaps (`service.rs`), log size (`log_bytes.rs`) and digest comparison
+//! (`digest_check.rs`). Out of scope: opening a replica (`context/opener.rs`).
 
 mod digest_check;
 mod digest_verdict;
@@ -18,7 +18,7 @@ mod parts;
 mod propose;
 mod range_union;
 mod rate;
-mod packs;
+mod batches;
 mod raft_write;
 mod read;
 mod read_rounds;

@@ -1,6 +1,6 @@
-//! Answers to clients: each request is checked, finds its replica, and is done or refused.
+//! Client request handlers. Each request is validated, routed to a replica, and run or rejected.
 //!
-//! `serve.rs` is the one match over all requests; each other file answers one kind.
+//! `serve.rs` is the entry point for all requests; the other files each handle one kind.
 
 mod administration;
 mod audit_range;
@@ -12,7 +12,7 @@ mod lease;
 mod metrics;
 mod present;
 mod query;
-mod rehearse;
+mod replay_call;
 mod read;
 mod sender;
 mod serve;

@@ -1,12 +1,12 @@
-//! The values of the system group: the placement map, the access list, and smaller ones.
+//! Values stored in the system group, such as the placement map and the access list.
 //!
-//! Each is the value of one key in the group's state; the version of the key is the value's *epoch*. Every node has a
-//! replica of the group, as a voter or a learner, so every node has a copy, a moment old. A change is a transaction that
-//! expects the epoch from which the change was made: two changes at once never overwrite each other, the later one is made
-//! again from the result of the other.
+//! Each value is stored under one key, whose version is the value's *epoch*. Every node is a voter
+//! or learner in the group, so each has a slightly stale copy. An update is a transaction
+//! conditioned on the epoch it read. Concurrent updates therefore never overwrite each other: the
+//! later one is retried on the other's result.
 //!
-//! Promises that a change which was reported is committed. Leaves out the values themselves (`placement`,
-//! `authorization`).
+//! Guarantees that an acknowledged change is committed. Out of scope: the values themselves
+//! (`placement`, `authorization`).
 
 use std::sync::{Arc, Weak};
 
@@ -27,7 +27,7 @@ use crate::limits::{MAP_AGAIN, MAP_WAIT, SERVED_AGAIN};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::Replica;
 
-/// A value with its epoch. Epoch 0: there is none yet.
+/// A value with its epoch, which is 0 if the value has never been set.
 pub struct SystemValue<T> {
     pub epoch: u64,
     pub value: T,
@@ -38,7 +38,7 @@ pub fn key_of(name: &str) -> Key {
     Key::try_from(name).expect("it is a key")
 }
 
-/// Returns the value as this node's replica of the system group has it; `None`: there is no replica yet.
+/// Reads a value from the local system group replica. Returns `None` if there is no replica yet.
 pub fn stored<T: Default + DeserializeOwned>(
     node: &NodeContext,
     name: &str,
@@ -53,14 +53,14 @@ pub fn stored<T: Default + DeserializeOwned>(
     Ok(Some(SystemValue { epoch: record.version.get(), value }))
 }
 
-/// Returns this node's replica of the system group, once it has every change that was reported.
+/// Returns the local system group replica once it has applied every acknowledged change.
 pub async fn caught_up(node: &NodeContext) -> Result<Arc<Replica>, ErrorReply> {
     let system = node.replica(ShardId::SYSTEM).ok_or_else(silent)?;
     system.ready(Consistency::Stale { max_age_ms: 0 }).await.map_err(|_| silent())?;
     Ok(system)
 }
 
-/// Returns a value with every change that was reported.
+/// Reads a value, reflecting every acknowledged change.
 pub async fn latest<T: Default + DeserializeOwned>(
     node: &NodeContext,
     name: &str,
@@ -73,12 +73,12 @@ fn silent() -> ErrorReply {
     ErrorReply::Unavailable { reason: "the system group does not answer".into() }
 }
 
-/// Calls `look` whenever the state of the system group may have changed, until the node is gone.
+/// Calls `look` whenever the system group's state may have changed, until the node is dropped.
 pub async fn follow(node: Weak<NodeContext>, look: impl Fn(&NodeContext)) {
     loop {
         let Some(now) = node.upgrade() else { return };
         let Some(system) = now.replica(ShardId::SYSTEM) else {
-            // The replica waits for a snapshot.
+            // The replica is waiting for a snapshot.
             drop(now);
             sleep(MAP_AGAIN).await;
             continue;
@@ -86,7 +86,7 @@ pub async fn follow(node: Weak<NodeContext>, look: impl Fn(&NodeContext)) {
         let mut metrics = system.raft.metrics();
         drop((now, system));
         loop {
-            // Marks the present value as seen: a change after this wakes the next wait.
+            // Mark the current value as seen, so that any later change triggers a wakeup.
             drop(metrics.borrow_watched());
             let Some(now) = node.upgrade() else { return };
             look(&now);
@@ -98,8 +98,8 @@ pub async fn follow(node: Weak<NodeContext>, look: impl Fn(&NodeContext)) {
     }
 }
 
-/// Changes a value until the change is committed, or `change` refuses or finds nothing to do; returns the value after it.
-/// `change` may run more than once, each time on a newer value.
+/// Retries an update until it commits, or until `change` fails or has nothing to do. Returns the
+/// resulting value. `change` may run more than once, each time on a newer value.
 pub async fn update<T: Default + Clone + Serialize + DeserializeOwned>(
     node: &NodeContext,
     name: &str,
@@ -108,7 +108,7 @@ pub async fn update<T: Default + Clone + Serialize + DeserializeOwned>(
     update_with(node, name, |value, _| change(value)).await
 }
 
-/// Changes a value as [`update`] does; `change` may add writes of other keys to the same commit.
+/// Like [`update`], but `change` may write other keys in the same commit.
 pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
     node: &NodeContext,
     name: &str,
@@ -117,8 +117,8 @@ pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
     update_reading(node, name, |value, writes, _| change(value, writes)).await
 }
 
-/// Changes a value as [`update_with`] does; `change` may depend on other values, which it gets from [`read`]. The commit
-/// expects these values unchanged too.
+/// Like [`update_with`], but `change` may fetch other values with [`read`]. The commit requires
+/// those to be unchanged as well.
 pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     node: &NodeContext,
     name: &str,
@@ -145,7 +145,7 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
                 Some(Outcome::Committed { .. }) => {
                     return Ok(SystemValue { epoch: epoch + 1, value: next });
                 }
-                // Another change was faster, perhaps this very one.
+                // Another update committed first, possibly a duplicate of this one.
                 Some(Outcome::Conflict { .. }) => newest = epoch + 1,
                 _ => {}
             }
@@ -156,7 +156,7 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     }
 }
 
-/// Returns a value as this node has it, and adds to `reads` that the value is still the same.
+/// Reads a value locally and adds it to the read set `reads`.
 pub fn read<T: Default + DeserializeOwned>(
     node: &NodeContext,
     name: &str,
@@ -167,7 +167,7 @@ pub fn read<T: Default + DeserializeOwned>(
     Ok(found.value)
 }
 
-/// Returns the value once it is of `epoch`, or as it is after a moment.
+/// Waits briefly for a value to reach `epoch`, then returns it either way.
 async fn stored_since<T: Default + DeserializeOwned>(
     node: &NodeContext,
     name: &str,
@@ -183,7 +183,7 @@ async fn stored_since<T: Default + DeserializeOwned>(
     }
 }
 
-/// Returns the write of a value.
+/// Returns the operation that writes a value.
 pub fn write_of<T: Serialize>(name: &str, value: &T) -> Result<WriteOp, ErrorReply> {
     let value = Value::new(encode(value));
     let value = value
@@ -191,7 +191,7 @@ pub fn write_of<T: Serialize>(name: &str, value: &T) -> Result<WriteOp, ErrorRep
     Ok(WriteOp::set(key_of(name), value))
 }
 
-/// Returns the expectation that a value is still of `epoch`.
+/// Returns a precondition that a value is still at `epoch`.
 fn unchanged(name: &str, epoch: u64) -> Read {
     let expected = match epoch {
         0 => Expectation::Absent,

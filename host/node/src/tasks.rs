@@ -1,8 +1,7 @@
-//! Tasks that go on as long as the node runs, and how they repeat.
+//! Helpers for long-running and recurring tasks.
 //!
-//! [`ShardJobs`] runs at most one job per shard at a time;
-//! [`NodeTasks`] holds the tasks that end with the node. Leaves out what the tasks do (`placement`,
-//! `across`, `periodic`).
+//! [`ShardJobs`] runs at most one job per shard at a time; [`NodeTasks`] owns the tasks that stop
+//! with the node. Out of scope: the tasks themselves (`placement`, `cross_shard`, `periodic`).
 
 mod node_tasks;
 mod shard_jobs;

@@ -1,4 +1,4 @@
-//! Claims about the insides of a running node, which no client sees.
+//! Tests of node internals that are not visible to clients.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::{
 
 const SHARD: ShardId = ShardId::new(0);
 
-/// Makes a snapshot of everything applied, and waits for it.
+/// Snapshots the applied state and waits for completion.
 async fn snapshot(replica: &Replica) {
     let applied = replica.reader.status().applied;
     while replica.reader.status().snapshot < applied {
@@ -38,8 +38,8 @@ async fn part(replica: &Replica, checksum: Option<[u8; 32]>, offset: u64) -> Sna
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshot_that_is_fetched_is_held_until_its_last_part() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = crate::open(folder.path()).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
     let replica = store.node().context().replica(SHARD).unwrap();
     store.client().put("large", vec![7; 1 << 20]).await.unwrap();
     snapshot(&replica).await;
@@ -60,11 +60,11 @@ fn address(key: &str) -> PeerAddr {
     format!("{}@127.0.0.1:1", key.repeat(32)).parse().unwrap()
 }
 
-/// Starts node 2 of a cluster, which reaches no other node.
-async fn cut_off_node(folder: &Path) -> Arc<ShardedRaftNode> {
+/// Starts node 2 of a cluster, partitioned from all other nodes.
+async fn cut_off_node(directory: &Path) -> Arc<ShardedRaftNode> {
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
-    let log = aspen_store::Log::open(folder.join("log.redb"), identity.store()).unwrap();
-    let (states, timing, clock) = (folder.into(), Timing::default(), Clock::system());
+    let log = aspen_store::Log::open(directory.join("log.redb"), identity.store()).unwrap();
+    let (states, timing, clock) = (directory.into(), Timing::default(), Clock::system());
     let config = NodeConfig { identity, states, timing, clock };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address("07"))), functions)
@@ -74,8 +74,8 @@ async fn cut_off_node(folder: &Path) -> Arc<ShardedRaftNode> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn first_election_is_repeated_while_nobody_answers() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = cut_off_node(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let node = cut_off_node(directory.path()).await;
     let members =
         [(1, "06"), (2, "07"), (3, "08")].map(|(id, key)| (NodeId::new(id), address(key)));
     node.initialize(&members).await.unwrap();
@@ -87,8 +87,8 @@ async fn first_election_is_repeated_while_nobody_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = cut_off_node(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let node = cut_off_node(directory.path()).await;
     let context = node.context();
     assert!(context.knows_time(ShardId::SYSTEM) && !context.knows_time(SHARD));
     context.clock().compare(&[context.clock().machine_ms()], 3);
@@ -98,15 +98,15 @@ async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_reports_a_clock_that_is_an_hour_off() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = crate::open(folder.path()).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
     let (client, clock) = (store.client(), store.node().context().clock());
     client.put("k", "v").await.unwrap();
     let ahead_ms = async || client.status().await.remove(0).1.unwrap().clock_ahead_ms;
     assert_eq!(ahead_ms().await, 0);
     for peers_ahead_ms in [-3_600_000, 3_600_000] {
         let mut reported = None;
-        // The node's own comparison, which finds no peers, may come in between.
+        // The node's periodic comparison, which finds no peers, may interleave with this one.
         for _ in 0..3 {
             clock.compare(&[clock.machine_ms().saturating_add_signed(peers_ahead_ms); 2], 3);
             reported = reported.or(Some(ahead_ms().await).filter(|ms| *ms != 0));
@@ -116,12 +116,12 @@ async fn status_reports_a_clock_that_is_an_hour_off() {
     store.close().await;
 }
 
-/// With the mark, a node that starts would serve every client of its folder.
+/// If the marker remained, a restarted node would serve every client listed in its directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn first_access_list_removes_the_mark_that_there_is_none() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = crate::open(folder.path()).await.unwrap();
-    let mark = folder.path().join("no-access-list");
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    let mark = directory.path().join("no-access-list");
     std::fs::write(&mark, "").unwrap();
     let role = aspen_core::ids::Name::new("app").unwrap();
     let permissions = ["read".parse().unwrap()].into();
@@ -131,11 +131,11 @@ async fn first_access_list_removes_the_mark_that_there_is_none() {
     store.close().await;
 }
 
-/// Each of the two has passed its first check when the other one commits.
+/// Each operation passes its initial check before the other commits.
 #[tokio::test(flavor = "multi_thread")]
 async fn join_and_new_protocol_version_do_not_pass_each_other() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = crate::open(folder.path()).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
     let (node, next) = (store.node().context(), PROTOCOL_VERSION + 1);
     let raised = raise(node, &Placement::default(), next).await;
     assert!(matches!(raised, Err(ErrorReply::Unavailable { .. })), "a node was not asked");
@@ -153,7 +153,7 @@ async fn join_and_new_protocol_version_do_not_pass_each_other() {
     .await;
     assert!(matches!(joined, Err(ErrorReply::Invalid { reason }) if reason.contains("upgrade")));
 
-    // A change that has read the old version is made again.
+    // An update that read the old version is retried.
     let runs = AtomicU32::new(0);
     let change = |run: &mut u32, _: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
         *run = runs.fetch_add(1, Ordering::Relaxed);
@@ -168,8 +168,8 @@ async fn join_and_new_protocol_version_do_not_pass_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_has_a_bounded_number_of_budgets() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = crate::open(folder.path()).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
     let (client, units) = (store.client(), std::num::NonZeroU32::new(100));
     let set =
         async |number| client.set_budget(&format!("{number}/*").parse().unwrap(), units).await;

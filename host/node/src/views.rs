@@ -1,12 +1,12 @@
-//! Views of several shards at one moment, for scans that are consistent across shards.
+//! Point-in-time views of multiple shards, for consistent cross-shard scans.
 //!
-//! `open.rs` opens a view and says why it is of one moment; `steps.rs` takes the steps as the
-//! leader of one shard; `past.rs` opens a view of one shard at a moment that is over.
+//! `open.rs` opens a view and explains why it is consistent, `steps.rs` runs the steps on each
+//! shard's leader, and `historical.rs` opens a view of one shard at a past point in time.
 
 mod open;
-mod past;
+mod historical;
 mod steps;
 
+pub use historical::{historical, open_historical, pass};
 pub use open::{open, too_many};
-pub use past::{open_past, pass, past};
 pub use steps::{close_all, take_step};

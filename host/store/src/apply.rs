@@ -6,8 +6,8 @@
 //!                                               |-- Verifier (hash of the whole state)
 //! ```
 //!
-//! Promises that entries are applied in order, each once, and that the first fault stops the replica.
-//! Leaves out reads (`read`). Start reading at `state_machine.rs`, then `worker.rs`.
+//! Guarantees that entries are applied in order, exactly once, and that the first fault stops the
+//! replica. Out of scope: reads (`read`). Start with `state_machine.rs`, then `worker.rs`.
 
 mod batch;
 mod entry;

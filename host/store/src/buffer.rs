@@ -1,4 +1,4 @@
-//! Writes in memory over the file of a shard's state, and the flush that moves them to the file.
+//! Buffers a shard's writes in memory and flushes them to its state file.
 //!
 //! ```text
 //! apply -- BufferedState --> batch --> LiveState: memtables over a file
@@ -6,8 +6,8 @@
 //!                                        |-- Flusher writes the immutable memtables to the file
 //! ```
 //!
-//! Promises that a batch becomes visible at once, and that a reader never waits for the disk of a flush.
-//! Leaves out when a flush is due (`apply/worker.rs`). Start reading at `live_state.rs`.
+//! Guarantees that a batch becomes visible atomically and that readers never wait for flush I/O.
+//! Out of scope: flush scheduling (`apply/worker.rs`). Start with `live_state.rs`.
 
 mod buffered_state;
 mod digests;

@@ -1,13 +1,14 @@
-//! Errors of a node's disk, each with the file and the remedy.
+//! Storage errors, each of which names the file and a remedy.
 //!
-//! An error while opening is one of these. A later error reaches openraft as `std::io::Error` with the
-//! same text, and stops the replica: to go on with a disk that lies would be worse.
+//! These are returned when storage is opened. Later errors reach openraft as a `std::io::Error`
+//! with the same message and stop the replica, since continuing on an unreliable disk would be
+//! worse.
 
 use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 
-use aspen_core::codec::FORM_REMEDY;
+use aspen_core::codec::FORMAT_REMEDY;
 use aspen_core::ids::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use snafu::Snafu;
@@ -17,7 +18,7 @@ use crate::types::LogId;
 /// The owner of a file; written at creation and compared at every open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The cluster: a random number that was drawn when the cluster was created.
+    /// The cluster id, generated randomly when the cluster was created.
     pub cluster: u128,
     /// The node that the file belongs to.
     pub node: NodeId,
@@ -29,31 +30,31 @@ impl fmt::Display for Identity {
     }
 }
 
-/// The disk failed, or holds content that it should not hold.
+/// The disk failed or contains unexpected data.
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum StoreError {
-    /// The log belongs to another node: the data folders were mixed up.
+    /// The log belongs to another node: the data directories were mixed up.
     #[snafu(display(
-        "raft log {} belongs to {found}, this is {expected}: give this node its own data folder",
+        "raft log {} belongs to {found}, this is {expected}: give this node its own data directory",
         path.display()
     ))]
     ForeignLog {
-        /// The log's file.
+        /// Path to the log file.
         path: PathBuf,
         /// The node that opens it.
         expected: Identity,
         /// The node that wrote it.
         found: Identity,
     },
-    /// The state belongs to another node or another shard: the data folders were mixed up.
+    /// The state belongs to another node or another shard: the data directories were mixed up.
     #[snafu(display(
         "state {} belongs to {found_shard} on {found}, this is {expected_shard} on {expected}: \
-         give this node its own data folder",
+         give this node its own data directory",
         path.display()
     ))]
     ForeignState {
-        /// The state's file.
+        /// Path to the state file.
         path: PathBuf,
         /// The node that opens it.
         expected: Identity,
@@ -64,35 +65,35 @@ pub enum StoreError {
         /// The shard that it was written for.
         found_shard: ShardId,
     },
-    /// The log cannot be trusted. It holds promises to other nodes, so it is never repaired by
-    /// dropping parts of it.
+    /// The log is corrupt. Other nodes rely on its votes and entries, so it is never repaired by
+    /// discarding data.
     #[snafu(display(
-        "raft log {} is damaged ({source}): remove this node from the cluster, delete its data \
-         folder and join it anew",
+        "raft log {} is corrupt ({source}): remove this node from the cluster, delete its data \
+         directory and join it again",
         path.display()
     ))]
-    LogDamaged {
-        /// The log's file.
+    LogCorrupt {
+        /// Path to the log file.
         path: PathBuf,
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The log is of another version of the program.
+    /// The log was written by a different version of Aspen.
     #[snafu(display(
-        "raft log {} cannot be read by this program ({source}): {FORM_REMEDY}",
+        "raft log {} cannot be read by this binary ({source}): {FORMAT_REMEDY}",
         path.display()
     ))]
-    LogForm {
-        /// The log's file.
+    LogFormat {
+        /// Path to the log file.
         path: PathBuf,
-        /// The form found, and the form that this program reads.
+        /// The format found and the format that this binary supports.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The log could not be read or written: a full or failing disk, or another process has it.
+    /// Log I/O failed because the disk is full or failing, or another process has the file open.
     #[snafu(display("raft log {}: {what} failed", path.display()))]
     LogStorage {
         /// The operation.
         what: &'static str,
-        /// The log's file.
+        /// Path to the log file.
         path: PathBuf,
         source: Box<redb::Error>,
     },
@@ -101,11 +102,11 @@ pub enum StoreError {
     File {
         /// The operation.
         what: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         source: std::io::Error,
     },
-    /// SQLite could not read or write: a full or failing disk.
+    /// SQLite I/O failed because the disk is full or failing.
     #[snafu(display("state {}: {what} failed", path.display()))]
     StateStorage {
         /// The operation.
@@ -114,12 +115,12 @@ pub enum StoreError {
         path: PathBuf,
         source: rusqlite::Error,
     },
-    /// The state is gone and cannot be rebuilt here: the log up to the state was already deleted and no
-    /// good snapshot is left.
+    /// The state is lost and cannot be rebuilt locally, because the log was purged and no valid
+    /// snapshot remains.
     #[snafu(display(
         "state of {shard} in {} reaches {}, but its log begins after entry {}, and no good \
-         snapshot fills the gap: remove this node from the cluster, delete its data folder and \
-         join it anew",
+         snapshot fills the gap: remove this node from the cluster, delete its data directory and \
+         join it again",
         dir.display(),
         applied.map_or("no entry".to_string(), |log_id| format!("entry {}", log_id.index)),
         purged.index
@@ -127,34 +128,34 @@ pub enum StoreError {
     StateLost {
         /// The shard without a state.
         shard: ShardId,
-        /// The state's folder.
+        /// The state's directory.
         dir: PathBuf,
         /// The last entry in the state.
         applied: Option<LogId>,
-        /// The last deleted entry of the log.
+        /// The last purged log entry.
         purged: LogId,
     },
-    /// A snapshot differs from its checksum or its meta.
-    #[snafu(display("snapshot {} is damaged: {what}", path.display()))]
-    SnapshotDamaged {
+    /// A snapshot does not match its checksum or metadata.
+    #[snafu(display("snapshot {} is corrupt: {what}", path.display()))]
+    SnapshotCorrupt {
         /// The snapshot's file.
         path: PathBuf,
-        /// The difference.
+        /// A description of the mismatch.
         what: &'static str,
     },
 }
 
-/// Puts the whole chain of causes into the text: openraft keeps nothing but the text.
+/// Includes the full chain of causes in the message, because openraft keeps only the message.
 impl From<StoreError> for std::io::Error {
     fn from(error: StoreError) -> std::io::Error {
         std::io::Error::other(chain(&error))
     }
 }
 
-/// Returns true if this reason of a failure is a disk without room. The reason comes back from openraft as
-/// text, in the words of SQLite or of the operating system. Code 4874 is SQLite's `SQLITE_IOERR_SHMSIZE`: the
-/// memory that connections share, a file too, cannot grow.
-pub fn lacks_room(reason: &str) -> bool {
+/// Returns true if a failure message indicates a full disk. openraft returns only the text from
+/// SQLite or the operating system. Code 4874 is `SQLITE_IOERR_SHMSIZE`, which means that SQLite's
+/// shared-memory file cannot grow.
+pub fn lacks_space(reason: &str) -> bool {
     [
         "database or disk is full",
         "No space left on device",

@@ -1,37 +1,38 @@
-//! A node's disk: the Raft log of all its shards in redb, and the state of each shard in SQLite with
-//! the latest writes in memory over it.
+//! Node storage: the Raft log for all shards in redb, and each shard's state in SQLite with recent
+//! writes buffered in memory.
 //!
-//! Promises that an acknowledged write is on disk, that a lost or damaged state file is rebuilt or
-//! refused with a remedy but never guessed, and that everything runs unchanged in production and in
-//! the simulation (`--cfg madsim`: no threads, simulated time).
+//! Guarantees that acknowledged writes are durable, that a lost or corrupt state file is either
+//! rebuilt or rejected with a remedy, and that the same code runs in production and in the
+//! simulator (`--cfg madsim`: no threads, simulated time).
 //!
-//! One redb file holds the log of all shards, keyed (shard, index), written by one thread with group
-//! commit; a small journal in front of it takes the fsync of appends. One SQLite database per shard (WAL, `synchronous=NORMAL`) holds the state; Raft can rebuild
-//! the database. Snapshots are whole SQLite files made by a reader, with SHA-256, sent in chunks on a
-//! stream of their own. The log does not wait for large files: they are synced while they are written.
+//! One redb file holds the log for all shards, keyed by (shard, index) and written by one thread
+//! with group commit. Appends are first synced to a small journal. Each shard's state is a SQLite
+//! database (WAL, `synchronous=NORMAL`) that Raft can rebuild. Snapshots are complete SQLite files,
+//! copied by a reader, checksummed with SHA-256 and sent in chunks on a separate stream. Large
+//! files are synced incrementally so that they do not stall the log.
 //!
-//! Leaves out consensus (openraft), the rules of commands (`aspen-core`) and how functions run.
-//! Start reading at [`ShardLog`], then [`StateMachine`].
+//! Out of scope: consensus (openraft), command semantics (`aspen-core`) and function execution.
+//! Start with [`ShardLog`], then [`StateMachine`].
 //!
-//! Rooms, bottom to top; each uses only those above it in this list:
-//! - `limits`: every bound of the crate, with its reason
-//! - `sync`: a lock, and the sender that tells of an end
+//! Modules in dependency order; each may import only earlier ones:
+//! - `limits`: all limits in the crate, with their rationale
+//! - `sync`: a lock helper and the completion sender
 //! - `runtime`: openraft's runtime, workers and their threads; the simulation's clock
-//! - `types`: the types that openraft is told to use
-//! - `error`: errors of the disk, each with its remedy
-//! - `files`: changes of files that survive a power cut, and the pace of work on files
-//! - `log`: the Raft log in redb, its journal, and its one writer
+//! - `types`: the openraft type configuration
+//! - `error`: storage errors and their remedies
+//! - `files`: durable file operations and I/O throttling
+//! - `log`: the Raft log in redb, with its journal and single writer
 //! - `memtable`: sorted writes in memory
-//! - `state`: the file of a shard's state in SQLite
-//! - `buffer`: memtables over the file, and the flush to the file
+//! - `state`: a shard's SQLite state file
+//! - `buffer`: write buffering and flushes
 //! - `snapshot`: the snapshot that a shard keeps, sends and receives
-//! - `recovery`: rebuilding a lost, damaged or diverged state
+//! - `recovery`: rebuilding a lost, corrupt or diverged state
 //! - `replica`: the parts of a replica that apply and readers share
-//! - `read`: reads while apply goes on
+//! - `read`: reads that run concurrently with apply
 //! - `apply`: the state machine and its worker
-//! - `replay`: applying a log once more, apart from the node
+//! - `replay`: offline log replay
 
-// The simulator's runtime has the name and the interface of tokio.
+// The simulator's runtime is a drop-in replacement for tokio.
 #[cfg(madsim)]
 extern crate madsim_tokio as tokio;
 
@@ -72,13 +73,13 @@ mod tests;
 
 pub use apply::{Raft, SnapshotBuilder, StateConfig, StateMachine};
 pub use buffer::Status;
-pub use error::{Identity, StoreError, lacks_room};
+pub use error::{Identity, StoreError, lacks_space};
 #[cfg(madsim)]
 pub use files::sim_files;
-pub use files::{folder_of, remove_folder};
-pub use limits::{APPLY_STACK_BYTES, PAST_BYTES_MAX};
+pub use files::{directory_of, remove_directory};
+pub use limits::{APPLY_STACK_BYTES, UNDO_BYTES_MAX};
 pub use log::{EntryError, Log, ShardLog, decode_entry, encode_entry};
-pub use read::{ChangesRead, Gate, PastRefusal, PinnedView, StateReader};
+pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, StateReader};
 pub use recovery::{Divergence, ReplicaFiles, examine, recorded_divergence};
 pub use replay::Replay;
 pub use replica::CallObserver;

@@ -1,21 +1,21 @@
-//! The Raft log of a node: all its shards in one redb database.
+//! A node's Raft log, with all shards in one redb database.
 //!
 //! ```text
-//! ShardLog (openraft asks) -- LogRequest --> LogWriter -- appends: one record, one fsync --> journal
-//!      |                                         `-- the rest, and a full journal: one transaction --> redb file
-//!      +------- reads: the shard's Tail in memory, then the file
+//! ShardLog -- LogRequest --> LogWriter -- appends: one record, one fsync --> journal
+//!    |                           `-- other requests, or journal full: one transaction --> redb
+//!    +-- reads: the shard's in-memory Tail, then the file
 //! ```
 //!
-//! Promises that an append or a vote is on disk when it is answered, that entries are readable from the
-//! moment they are appended, and that a log which is damaged, another node's or failing is refused
-//! with a remedy. All shards share the files, so that one fsync serves them all.
+//! Guarantees that appends and votes are durable when acknowledged, that entries are readable as
+//! soon as they are appended, and that a corrupt, failing or foreign log is rejected with a remedy.
+//! All shards share the files, so one fsync covers them all (group commit).
 //!
-//! Leaves out the meaning of entries. Start reading at `shard_log.rs`, then `writer.rs`.
+//! Out of scope: interpreting entries. Start with `shard_log.rs`, then `writer.rs`.
 
 mod copier;
 mod entry_codec;
-mod exchange;
-mod folder;
+mod compaction;
+mod directory;
 mod frame;
 mod journal;
 mod load;
@@ -30,11 +30,11 @@ mod tables;
 mod tail;
 mod writer;
 
+#[cfg(test)]
+pub use compaction::CopyBounds;
+#[cfg(test)]
+pub use directory::{LogDirectory, LogFile};
 pub use entry_codec::{EntryError, decode_entry, encode_entry};
-#[cfg(test)]
-pub use exchange::CopyBounds;
-#[cfg(test)]
-pub use folder::{LogFile, LogFolder};
 #[cfg(test)]
 pub use journal::JournalFile;
 pub use node_log::Log;

@@ -1,4 +1,4 @@
-//! Writes that are only in memory: sorted memtables over the file of a shard's state.
+//! Sorted in-memory tables of unflushed writes, layered over a shard's state file.
 //!
 //! ```text
 //! newest   [ b: 7      d: -        ]    a batch; "-" is a deleted key
@@ -7,10 +7,10 @@
 //! read       a: 3   b: 7        e: 1
 //! ```
 //!
-//! Promises that a shared memtable never changes, so a reader keeps its view while apply goes on, and
-//! that there are few memtables: at most about fifteen for 32 thousand keys, one if nobody reads.
-//! Leaves out the file below (`buffer/overlay.rs`) and the flush to it (`buffer/flusher.rs`). The change sets of the same
-//! writes are in `memtable/change_tail.rs`.
+//! Guarantees that a shared memtable never changes, so readers keep their view while apply
+//! continues. The number of memtables stays small: at most about 15 for 32,000 keys, and one if
+//! there are no readers. Out of scope: the underlying file (`buffer/overlay.rs`) and flushing
+//! (`buffer/flusher.rs`). The corresponding change sets are in `memtable/change_tail.rs`.
 
 mod change_batch;
 mod change_tail;
@@ -27,7 +27,7 @@ use bytes::Bytes;
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
 
-/// The writes of some entries that follow each other.
+/// The writes from a run of consecutive entries.
 #[derive(Clone, Debug, Default)]
 pub struct Memtable {
     /// `None`: deleted.
@@ -60,16 +60,16 @@ impl Memtable {
     }
 }
 
-/// Memtables over each other. A clone shares them.
+/// A stack of memtables. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Memtables {
     oldest_first: Vec<Arc<Memtable>>,
 }
 
 impl Memtables {
-    /// Puts `batch` on top. The batch becomes part of the memtable below, unless a reader shares that
-    /// one. A shared one is copied only when it is small compared with the new writes, so every record
-    /// is copied a logarithmic number of times. The oldest `immutable` memtables stay as they are.
+    /// Pushes `batch`, merging it into the top memtable unless a reader shares it. A shared
+    /// memtable is copied only if it is small relative to the new writes, so each record is copied
+    /// a logarithmic number of times. The oldest `immutable` memtables are not modified.
     pub fn push(&mut self, batch: Memtable, immutable: usize) {
         if batch.is_empty() {
             return;
@@ -89,15 +89,15 @@ impl Memtables {
         self.oldest_first.push(newest);
     }
 
-    /// Forgets the oldest `count` memtables.
+    /// Drops the oldest `count` memtables.
     pub fn drop_oldest(&mut self, count: usize) {
         self.oldest_first.drain(..count);
     }
 
-    /// Frees the memtables that no reader shares, and calls `pace` after each record.
-    pub fn free(self, pace: impl Fn()) {
+    /// Frees the memtables that no reader shares, and calls `throttle` after each record.
+    pub fn free(self, throttle: impl Fn()) {
         let unshared = self.oldest_first.into_iter().filter_map(Arc::into_inner);
-        unshared.flat_map(|memtable| memtable.records).for_each(|_| pace());
+        unshared.flat_map(|memtable| memtable.records).for_each(|_| throttle());
     }
 
     /// Returns the number of memtables.
@@ -116,7 +116,7 @@ impl Memtables {
     }
 }
 
-/// The records of a range of a memtable, in order of keys or against it.
+/// A range of memtable records, in ascending or descending key order.
 struct MemtableRange<'a> {
     records: btree_map::Range<'a, Key, Option<Record>>,
     reverse: bool,
@@ -130,7 +130,7 @@ impl<'a> Iterator for MemtableRange<'a> {
     }
 }
 
-/// The records of several memtables in order of keys, or against it; of each key the newest.
+/// Merges memtables in ascending or descending key order, yielding each key's newest record.
 pub struct MergeIterator<'a> {
     newest_first: Vec<Peekable<MemtableRange<'a>>>,
     reverse: bool,

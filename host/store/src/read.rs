@@ -1,15 +1,15 @@
-//! Reading a shard's state while apply goes on.
+//! Reads a shard's state concurrently with apply.
 //!
-//! Promises that one read sees one revision. Leaves out the transaction itself
-//! (`replica/read_transaction.rs`) and the wait for a revision: the caller does that. Start reading at
-//! `reader.rs`.
+//! Guarantees that each read sees a single revision. Out of scope: the transaction itself
+//! (`replica/read_transaction.rs`) and waiting for a revision, which is up to the caller. Start
+//! with `reader.rs`.
 
 mod pinned;
 mod reader;
 mod changes;
-mod past;
+mod historical;
 
 pub use changes::ChangesRead;
-pub use past::PastRefusal;
+pub use historical::HistoryRefusal;
 pub use pinned::{Gate, PinnedView};
 pub use reader::StateReader;

@@ -1,7 +1,7 @@
-//! From the content of a shard's folder to a usable state, or a refusal with a remedy.
+//! Recovers a usable state from a shard's directory, or fails with a remedy.
 //!
-//! Promises that a lost or damaged state is rebuilt from a good snapshot and the log, or refused, but
-//! never guessed. Leaves out the log itself. Start reading at `recover.rs`.
+//! Guarantees that a lost or corrupt state is either rebuilt from a valid snapshot and the log, or
+//! rejected. Out of scope: the log itself. Start with `recover.rs`.
 
 mod divergence;
 mod examine;
@@ -10,5 +10,5 @@ mod recover;
 
 pub use divergence::{Divergence, mark, recorded_divergence};
 pub use examine::{ReplicaFiles, examine};
-pub use install::{OpenState, begin_anew, install};
+pub use install::{OpenState, install, start_over};
 pub use recover::{mark_closed, recover};

@@ -1,9 +1,9 @@
-//! Applying a shard's log once more, apart from the node, to see the effect of an entry.
+//! Offline replay of a shard's log, to inspect the effect of an entry.
 //!
-//! Promises the state that the replica had before the entry. It is made in the caller's folder, from the
-//! replica's snapshot, or from nothing if the log is complete; the replica's own files are only read.
-//! Entries are applied by the function that the apply worker uses.
-//! Leaves out the entries before the snapshot: only the snapshot is left of them.
+//! Guarantees the same state that the replica had before the entry. The state is rebuilt in the
+//! caller's directory from the replica's snapshot, or from scratch if the log is complete. The
+//! replica's own files are only read, and entries are applied by the same function as in the apply
+//! worker. Out of scope: entries that precede the snapshot.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,7 +21,7 @@ use snafu::ResultExt;
 use crate::apply::{StateConfig, apply_entry};
 use crate::buffer::{BufferedState, LiveState};
 use crate::error::{StateStorageSnafu, StoreError, chain};
-use crate::files::Hurry;
+use crate::files::Boost;
 use crate::limits::MEMTABLE_BYTES_MAX;
 use crate::recovery::{self, OpenState};
 use crate::snapshot::{self, Snapshots};
@@ -29,28 +29,28 @@ use crate::state::{Owner, SqliteState, StateFileError};
 use crate::sync::lock;
 use crate::types::{LogId, RaftEntry};
 
-/// A state that entries are applied to again.
+/// The state that entries are replayed into.
 pub struct Replay {
     state: BufferedState,
     file: SqliteState,
     live: Arc<Mutex<LiveState>>,
     owner: Owner,
     router: ShardRouter,
-    /// Somebody waits for the replay.
-    _hurry: Hurry,
+    /// A user is waiting for the replay, so it is not throttled.
+    _boost: Boost,
 }
 
 impl Replay {
-    /// Begins after the snapshot in folder `from`. `config` names an empty folder; its `purged` has no
-    /// effect.
+    /// Begins after the snapshot in directory `from`. `config` names an empty directory; its
+    /// `purged` has no effect.
     pub fn open(from: &Path, config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, .. } = config;
         let owner = Owner { identity, shard };
-        let opened = recovery::begin_anew(&dir, &owner, snapshot::current(from).as_ref())?;
+        let opened = recovery::start_over(&dir, &owner, snapshot::current(from).as_ref())?;
         Self::of(opened, owner, router)
     }
 
-    /// Continues the state in `config.dir`, as a start of its replica would. The directory is
+    /// Resumes from the state in `config.dir`, as a restarting replica would. The directory is
     /// modified, so it must be a copy.
     pub fn resume(config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, purged } = config;
@@ -65,7 +65,7 @@ impl Replay {
         let state = state.map_err(StateFileError::into_sqlite);
         let path = file.path();
         let state = state.context(StateStorageSnafu { what: "opening", path })?;
-        Ok(Replay { state, file, live, owner, router, _hurry: Hurry::begin() })
+        Ok(Replay { state, file, live, owner, router, _boost: Boost::begin() })
     }
 
     /// Returns the last applied entry.
@@ -73,7 +73,7 @@ impl Replay {
         self.state.applied()
     }
 
-    /// Applies the next entry. Calls `each` after each entry of Aspen in it, with the result.
+    /// Applies the next Raft entry, calling `each` with the result of every Aspen entry in it.
     pub fn apply(
         &mut self,
         functions: &dyn Functions,
@@ -92,7 +92,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies an entry that is in no log.
+    /// Applies an entry that does not come from the log.
     pub fn apply_own(&mut self, functions: &dyn Functions, entry: &Entry) -> io::Result<()> {
         self.state.begin();
         let applied = apply(&mut self.state, functions, self.owner.shard, self.router, entry);

@@ -1,7 +1,7 @@
 //! The parts of one replica's state that apply, readers and snapshots share.
 //!
-//! Promises that any thread may use these parts, and that the first failure of the replica stands in one
-//! place. Leaves out the work on these parts: see `read` and `apply`. Start reading at `shared.rs`.
+//! Guarantees that these parts are thread-safe and that the replica's first failure is recorded in
+//! one place. Out of scope: the operations on them (`read`, `apply`). Start reading at `shared.rs`.
 
 mod call_recorder;
 mod read_transaction;

@@ -1,10 +1,10 @@
-//! The places where code runs: openraft's runtime, and workers for everything that blocks.
+//! Execution contexts: openraft's runtime, and workers for blocking operations.
 //!
-//! Promises that code above runs unchanged in production and in the simulation. In production a worker
-//! is a named thread, or shares the bounded threads of a pool; in the simulation a worker is a task,
-//! because the simulation has neither threads nor a disk that takes time.
+//! Guarantees that higher layers run unchanged in production and in simulation. In production, a
+//! worker has a named thread or runs on a bounded thread pool. In simulation it is a task, because
+//! there are no threads and disk I/O takes no time.
 //!
-//! Leaves out the work itself. Start reading at `worker.rs`, then `pool.rs`.
+//! Out of scope: the work itself. Start reading at `worker.rs`, then `pool.rs`.
 
 mod pool;
 #[cfg(not(madsim))]

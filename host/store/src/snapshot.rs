@@ -1,8 +1,9 @@
-//! Snapshots of a shard's state: one file for each shard, made here or received from another replica.
+//! Snapshots of a shard's state: one file per shard, built locally or received from another
+//! replica.
 //!
-//! Promises that at most one snapshot is current, and that the current one is complete and on disk.
-//! Leaves out when openraft asks for one, the network, and how a lost state is rebuilt from one
-//! (`recovery`). Start reading at `snapshots.rs`.
+//! Guarantees that at most one snapshot is current, and that it is complete and durable. Out of
+//! scope: openraft's snapshot policy, the network, and rebuilding lost state (`recovery`). Start
+//! reading at `snapshots.rs`.
 
 mod confirmation;
 mod due;

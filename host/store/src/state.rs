@@ -1,23 +1,23 @@
-//! The file of a shard's state: its SQLite database, and how Aspen reads and writes its rows.
+//! A shard's state file: the SQLite database, and how Aspen reads and writes its rows.
 //!
-//! Promises that a file is either a complete state of this shard or refused, that a flush is visible
-//! and durable all at once, and that a row which the disk changed is never used: every row has a
-//! checksum. Leaves out the writes that are only in memory (`buffer`), and the rebuilding of a lost
-//! state (`recovery`). Start reading at `schema.rs`, then `sqlite_state.rs`.
+//! Guarantees that a file is rejected unless it holds a complete state of this shard, that flushes
+//! are atomic, and that a corrupt row is never used (every row has a checksum). Out of scope:
+//! unflushed writes (`buffer`) and rebuilding lost state (`recovery`). Start reading at
+//! `schema.rs`, then `sqlite_state.rs`.
 
 mod change_rows;
 mod check;
 mod checksum;
 mod error;
 mod meta;
-mod paced_io;
+mod throttled_io;
 mod records;
 mod resident_store;
 mod schema;
 mod session_store;
 mod sqlite_state;
 mod state_file;
-mod tidy;
+mod vacuum;
 mod view;
 
 pub use change_rows::{first_after as first_change_after, read as read_changes};
@@ -28,7 +28,7 @@ pub use resident_store::ResidentStore;
 pub use schema::{close, create, open_for_apply, open_read_only};
 pub use sqlite_state::{Flush, SqliteState, sync};
 pub use state_file::{StateFile, find_newest, newest};
-pub use tidy::{MovedState, tidy};
+pub use vacuum::{MovedState, vacuum};
 pub use view::SqliteView;
 
 #[cfg(test)]

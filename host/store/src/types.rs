@@ -1,7 +1,7 @@
-//! The types that openraft is told to use, and short names for the types that openraft makes of them.
+//! The openraft type configuration, and aliases for the types derived from it.
 //!
-//! A proposal is opaque here: the bytes of an [`aspen_core::protocol::Entry`] or of a pack, which apply decodes once.
-//! Leaves out the form of these types on disk and on the wire: see `log/entry_codec.rs`.
+//! A proposal is opaque here: it is an encoded [`aspen_core::protocol::Entry`] or batch, which
+//! apply decodes once. Out of scope: the disk and wire formats (`log/entry_codec.rs`).
 
 use std::fmt;
 
@@ -22,7 +22,8 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// The content of a log entry: one or more of [`aspen_core::protocol::Entry`], as [`aspen_core::protocol::pack`] writes them.
+/// The content of a log entry: one or more of [`aspen_core::protocol::Entry`], as
+/// [`aspen_core::protocol::pack`] writes them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 
@@ -38,22 +39,23 @@ impl fmt::Debug for Proposal {
     }
 }
 
-/// The result of applying an entry: an encoded [`aspen_core::protocol::Outcome`] for each entry of the proposal.
+/// The result of applying an entry: an encoded [`aspen_core::protocol::Outcome`] for each entry of
+/// the proposal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncodedOutcomes(pub Vec<Bytes>);
 
-/// A vote of a shard's group.
+/// A vote in a shard's Raft group.
 pub type Vote = alias::VoteOf<TypeConfig>;
 /// Term, leader and index of an entry.
 pub type LogId = alias::LogIdOf<TypeConfig>;
-/// An entry of a shard's log, as Raft has it. Its payload may hold an [`aspen_core::protocol::Entry`].
+/// A Raft log entry. Its payload may hold an [`aspen_core::protocol::Entry`].
 pub type RaftEntry = alias::EntryOf<TypeConfig>;
 /// The last entry in a snapshot, and the members as of that entry.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// The members, and the entry that set them.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 
-/// Returns the number of entries that an entry of Raft counts for: those of its pack, else one.
+/// Returns the number of entries batched in a Raft entry, or 1 if it is not a batch.
 pub fn weight(entry: &RaftEntry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(proposal) => entry_count(&proposal.0),

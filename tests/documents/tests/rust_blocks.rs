@@ -12,17 +12,17 @@ use aspen_node::Timing;
 use aspen_tests::guests::component;
 use aspen_tests::typed::bank::Bank;
 
-/// The blocks, by page. Names that only a reader uses are unused here.
+/// The code blocks, by page. Some bindings exist only for illustration and are unused.
 #[allow(unused, clippy::all, reason = "the code is written for the reader of a page")]
 mod pages {
     include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 }
 
-/// One test, because the pages name `.aspen` in the present folder, which a process has one of.
+/// This is a single test because the pages use `.aspen` in the process-wide working directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn documents_rust_blocks_run_as_printed() {
-    let folder = tempfile::tempdir().unwrap();
-    std::env::set_current_dir(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::env::set_current_dir(directory.path()).unwrap();
     let dir = Path::new(".aspen");
     let cluster =
         DevCluster::start(dir, Some(3), Some(8), Some(3), Timing::default()).await.unwrap();

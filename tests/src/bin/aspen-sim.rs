@@ -1,6 +1,6 @@
 //! The simulator's command line: `cargo sim --help`, or `make sim` for a sweep.
 //!
-//! Leaves out the simulated world (`aspen_tests::sim`) and how a sweep runs (`aspen_tests::sweep`).
+//! Out of scope: the simulation itself (`aspen_tests::sim`) and sweeps (`aspen_tests::sweep`).
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
@@ -21,7 +21,7 @@ mod simulator {
     use std::sync::Arc;
     use std::{env, fs, thread};
 
-    use aspen_core::defect::{self, Defect};
+    use aspen_core::bug::{self, Bug};
     use aspen_tests::guests::component;
     use aspen_tests::sim::{FaultKind, Plan, Report, Scenario, Workload, run, run_seed, scale};
     use aspen_tests::sweep::{Summary, Sweep, SweepReport, headline, scratch};
@@ -30,7 +30,7 @@ mod simulator {
     /// Components that the workloads upload.
     const COMPONENTS: [&str; 4] = ["bank", "purchases", "echo", "probe"];
 
-    /// Runs whole clusters in simulated time, each decided by its seed.
+    /// Run deterministic simulations of whole clusters
     #[derive(Parser)]
     #[command(name = "aspen-sim")]
     struct Cli {
@@ -40,12 +40,12 @@ mod simulator {
 
     #[derive(Subcommand)]
     enum Command {
-        /// Run one seed and print its story
+        /// Run one seed and print its trace
         Run {
-            /// Leave out the story; print a summary as JSON
+            /// Print a JSON summary instead of the trace
             #[arg(long)]
             brief: bool,
-            /// Write the story to this file
+            /// Write the trace to this file
             #[arg(long)]
             trace: Option<PathBuf>,
             #[command(flatten)]
@@ -55,10 +55,10 @@ mod simulator {
         },
         /// Measure how throughput grows with shards, one simulated core for each replica
         Scale {
-            /// Numbers of shards
+            /// Shard counts to measure
             #[arg(long, value_delimiter = ',', default_value = "1,2,4,8,16")]
             shards: Vec<u16>,
-            /// Nodes, with three replicas of each shard among them
+            /// Number of nodes; each shard has three replicas
             #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(3..=15))]
             nodes: u8,
             /// Write a chart to this file
@@ -68,18 +68,18 @@ mod simulator {
             #[arg(long, default_value_t = 1)]
             seed: u64,
         },
-        /// Run many seeds, a process each; fails if one fails
+        /// Run many seeds in separate processes; fail if any seed fails
         Sweep {
             /// The number of seeds
             #[arg(long, default_value_t = 100)]
             seeds: u64,
-            /// The first
+            /// The first seed
             #[arg(long, default_value_t = 1)]
             from: u64,
-            /// Processes at a time [default: one per core]
+            /// Number of concurrent processes [default: one per core]
             #[arg(long)]
             jobs: Option<usize>,
-            /// Stop at the first that fails
+            /// Stop at the first failure
             #[arg(long)]
             first: bool,
             #[command(flatten)]
@@ -89,38 +89,38 @@ mod simulator {
 
     #[derive(Args, Clone, Default)]
     struct Options {
-        /// Plant a defect: ack-before-sync, stale-read, ... (`aspen_core::defect`)
+        /// Inject a bug: ack-before-sync, stale-read, ... (`aspen_core::bug`)
         #[arg(long)]
-        defect: Option<String>,
-        /// Only this workload; may be repeated
+        bug: Option<String>,
+        /// Run only this workload; may be repeated
         #[arg(long)]
         workload: Vec<String>,
-        /// Only this fault; may be repeated
+        /// Inject only this fault; may be repeated
         #[arg(long)]
         fault: Vec<String>,
-        /// The share of messages that get lost
+        /// Fraction of messages to drop
         #[arg(long)]
         loss: Option<f64>,
-        /// So many shards
+        /// Number of shards
         #[arg(long)]
         shards: Option<u16>,
-        /// So many nodes
+        /// Number of nodes
         #[arg(long, value_parser = clap::value_parser!(u8).range(3..=7))]
         nodes: Option<u8>,
-        /// No faults, registers only: the run that measures the simulator's speed
+        /// Run only the register workload, without faults, to measure the simulator's speed
         #[arg(long)]
         registers: bool,
-        /// This story in place of random faults: one of `sim/scenario.rs`, such as `hostile`
+        /// Run a scenario from `sim/scenario.rs`, such as `hostile`, instead of random faults
         #[arg(long)]
         scenario: Option<String>,
-        /// Folder with the components, if they are built already
+        /// Directory of prebuilt components
         #[arg(long)]
         components: Option<PathBuf>,
     }
 
     pub fn main() -> ExitCode {
-        // The log of the nodes, for a run that fails: `RUST_LOG=info cargo sim run 7`. It changes the
-        // order of hash maps, and so may change the run.
+        // To see node logs for a failing run, use `RUST_LOG=info cargo sim run 7`. Logging changes
+        // hash map order, so it may change the run.
         if env::var_os("RUST_LOG").is_some() {
             let filter = tracing_subscriber::EnvFilter::from_default_env();
             let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
@@ -145,13 +145,13 @@ mod simulator {
 
     type Done = Result<bool, Box<dyn std::error::Error>>;
 
-    /// In one process, a thread for each: nothing of one run reaches the next.
+    /// Each run has its own thread, so no state leaks between runs.
     fn measure_scale(shards: &[u16], nodes: u8, svg: Option<PathBuf>, seed: u64) -> Done {
         println!("shards  puts/s of simulated time  times one shard  of linear");
         let mut points: Vec<(u16, f64)> = vec![];
         for shards in shards.iter().copied() {
-            let folder = scratch()?;
-            let path = folder.path().to_path_buf();
+            let directory = scratch()?;
+            let path = directory.path().to_path_buf();
             let rate = Arc::new(std::sync::Mutex::new(0.0));
             let slot = rate.clone();
             run_seed(seed, false, move |trace| async move {
@@ -173,11 +173,11 @@ mod simulator {
     fn run_one(seed: u64, brief: bool, trace: Option<PathBuf>, options: &Options) -> Done {
         let plan = options.plan(seed)?;
         let components = Arc::new(components(options.components.as_deref())?);
-        let folder = scratch()?;
-        if let Some(planted) = plan.defect {
-            defect::plant(planted);
+        let directory = scratch()?;
+        if let Some(injected) = plan.bug {
+            bug::inject(injected);
         }
-        let place = folder.path().to_path_buf();
+        let place = directory.path().to_path_buf();
         let report = run_seed(seed, !brief, move |trace| async move {
             run(plan, &place, components, trace).await
         });
@@ -217,12 +217,12 @@ mod simulator {
         mut options: Options,
     ) -> Done {
         options.plan(seeds.start)?;
-        let folder = scratch()?;
+        let directory = scratch()?;
         if options.components.is_none() {
             for name in COMPONENTS {
-                fs::write(folder.path().join(name), component(name))?;
+                fs::write(directory.path().join(name), component(name))?;
             }
-            options.components = Some(folder.path().to_path_buf());
+            options.components = Some(directory.path().to_path_buf());
         }
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let sweep = Sweep {
@@ -261,11 +261,13 @@ mod simulator {
         }
     }
 
-    fn components(folder: Option<&Path>) -> Result<BTreeMap<String, bytes::Bytes>, std::io::Error> {
+    fn components(
+        directory: Option<&Path>,
+    ) -> Result<BTreeMap<String, bytes::Bytes>, std::io::Error> {
         let mut components = BTreeMap::new();
         for name in COMPONENTS {
-            let bytes = match folder {
-                Some(folder) => fs::read(folder.join(name))?,
+            let bytes = match directory {
+                Some(directory) => fs::read(directory.join(name))?,
                 None => component(name),
             };
             components.insert(name.to_string(), bytes.into());
@@ -276,7 +278,7 @@ mod simulator {
     impl Options {
         fn plan(&self, seed: u64) -> Result<Plan, String> {
             let mut plan = if self.registers { Plan::registers(seed) } else { Plan::new(seed) };
-            plan.defect = self.defect.as_deref().map(named_defect).transpose()?;
+            plan.bug = self.bug.as_deref().map(named_bug).transpose()?;
             plan.shards = self.shards.unwrap_or(plan.shards);
             plan.nodes = self.nodes.unwrap_or(plan.nodes);
             plan.loss = self.loss.unwrap_or(plan.loss);
@@ -285,7 +287,7 @@ mod simulator {
                 plan.workloads = self.workload.iter().map(named).collect::<Result<_, _>>()?;
             }
             if let Some(name) = &self.scenario {
-                plan.tell(named(name, &Scenario::ALL)?);
+                plan.set_scenario(named(name, &Scenario::ALL)?);
             }
             if !self.fault.is_empty() {
                 let named = |name: &String| named(name, &FaultKind::ALL);
@@ -298,12 +300,12 @@ mod simulator {
         fn args(&self) -> Vec<String> {
             let mut args = vec!["run".to_string(), "--brief".to_string()];
             let mut add = |name: &str, value: &str| args.extend([name.into(), value.into()]);
-            self.defect.iter().for_each(|defect| add("--defect", defect));
+            self.bug.iter().for_each(|bug| add("--bug", bug));
             self.workload.iter().for_each(|workload| add("--workload", workload));
             self.fault.iter().for_each(|fault| add("--fault", fault));
             self.scenario.iter().for_each(|scenario| add("--scenario", scenario));
-            let folder = self.components.iter();
-            folder.for_each(|folder| add("--components", &folder.to_string_lossy()));
+            let directory = self.components.iter();
+            directory.for_each(|directory| add("--components", &directory.to_string_lossy()));
             if let Some(loss) = self.loss {
                 args.extend(["--loss".into(), loss.to_string()]);
             }
@@ -320,13 +322,13 @@ mod simulator {
         }
     }
 
-    fn named_defect(name: &str) -> Result<Defect, String> {
-        let found = Defect::ALL.into_iter().find(|defect| defect.name() == name);
-        let known = || Defect::ALL.map(Defect::name).join(", ");
-        found.ok_or_else(|| format!("no defect {name:?}; known are {}", known()))
+    fn named_bug(name: &str) -> Result<Bug, String> {
+        let found = Bug::ALL.into_iter().find(|bug| bug.name() == name);
+        let known = || Bug::ALL.map(Bug::name).join(", ");
+        found.ok_or_else(|| format!("no bug {name:?}; known are {}", known()))
     }
 
-    /// The one of `all` that is called `name` in the code.
+    /// Returns the variant in `all` that is called `name`.
     fn named<T: Copy + std::fmt::Debug>(name: &str, all: &[T]) -> Result<T, String> {
         let found = all.iter().find(|one| format!("{one:?}").eq_ignore_ascii_case(name));
         found.copied().ok_or_else(|| format!("{name:?} is not one of {all:?}"))

@@ -1,4 +1,4 @@
-//! The verdict: every part of the checker in turn.
+//! Runs each stage of the checker and produces a report.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::history::{History, Kind, Outcome, Violation};
 /// The verdict on a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Everything wrong, each once; empty if nothing is.
+    /// The violations found, without duplicates.
     pub violations: Vec<Violation>,
     /// Transactions that committed.
     pub committed: usize,
@@ -28,8 +28,8 @@ pub struct Report {
 /// Checks a history for strict serializability, and the versions of its records.
 ///
 /// # Panics
-/// If the history is no history: two writes of one key store the same value, a transaction ends
-/// before it begins, or the number of shards is none.
+/// Panics if the history is malformed: two writes to a key store the same value, a transaction ends
+/// before it begins, or the shard count is invalid.
 pub fn check(history: &History) -> Report {
     let index = Index::new(history);
     let mut violations = vec![];
@@ -64,12 +64,12 @@ fn report(history: &History, happened: &[bool], violations: Vec<Violation>) -> R
 }
 
 impl Report {
-    /// Returns true if nothing is wrong.
+    /// Returns true if there are no violations.
     pub fn is_good(&self) -> bool {
         self.violations.is_empty()
     }
 
-    /// Returns true if something of this kind is wrong.
+    /// Returns true if there is a violation of this kind.
     pub fn has(&self, kind: Kind) -> bool {
         self.violations.iter().any(|violation| violation.kind == kind)
     }

@@ -1,4 +1,4 @@
-//! Cycles among transactions: found from the plainest kind to the subtlest, named, and told.
+//! Finds, classifies and reports dependency cycles, simplest kinds first.
 
 use crate::history::edges::{Edge, Edges, Why, add_time, explain};
 use crate::history::explain::{list, name};
@@ -7,16 +7,16 @@ use crate::history::index::Index;
 use crate::history::timeline::Timeline;
 use crate::history::{Kind, Violation};
 
-/// Cycles reported of one history: the first few tell the same as the rest.
+/// Maximum number of cycles reported per history. The first few are representative.
 const CYCLES_MAX: usize = 16;
 
-/// Longest cycle that is told without time where it could be shorter with it: about a screen full.
+/// Longest cycle that is reported without real-time shortcuts: about one screenful.
 const PLAIN_MAX: usize = 6;
 
-/// Longest cycle that is tried to be made shorter by time: the work may grow with its square.
+/// Longest cycle to shorten with real-time edges, which may take quadratic time.
 const SHORTENED_MAX: usize = 10_000;
 
-/// The kinds of edges that are searched, in turn: a cycle is of the plainest kind that has it.
+/// The edge sets to search, in order. A cycle is classified by the first set that contains it.
 const LEVELS: [&[Why]; 5] = [
     &[Why::Replaces],
     &[Why::Replaces, Why::Reads],
@@ -38,15 +38,15 @@ pub fn check_cycles(
     if graph.components(Level::of(LEVELS[4])).is_empty() {
         return;
     }
-    let mut told = vec![false; nodes];
+    let mut reported = vec![false; nodes];
     let mut count = 0;
     for reasons in LEVELS {
         let level = Level::of(reasons);
         for component in graph.components(level) {
-            if count == CYCLES_MAX || component.iter().any(|node| told[*node as usize]) {
+            if count == CYCLES_MAX || component.iter().any(|node| reported[*node as usize]) {
                 continue;
             }
-            component.iter().for_each(|node| told[*node as usize] = true);
+            component.iter().for_each(|node| reported[*node as usize] = true);
             let cycle = shorten(index, graph.shortest_cycle(&component, level));
             violations.push(violation(index, timelines, &cycle));
             count += 1;
@@ -54,8 +54,8 @@ pub fn check_cycles(
     }
 }
 
-/// Leaves out what lies between two writers of one key, then what lies between two transactions that
-/// time alone puts in order.
+/// Skips the steps between two writers of a key, then those between two transactions that are
+/// ordered in real time.
 fn shorten(index: &Index<'_>, mut cycle: Vec<Edge>) -> Vec<Edge> {
     merge(&mut cycle, &[Why::Replaces]);
     merge(&mut cycle, &[Why::IsReplaced, Why::IsJoined]);
@@ -90,7 +90,7 @@ fn merge(cycle: &mut Vec<Edge>, reasons: &[Why]) {
     }
 }
 
-/// The longest part of a cycle that one edge of time replaces: where, and how many edges.
+/// Returns the start and length of the longest segment that one real-time edge can replace.
 fn shortcut(index: &Index<'_>, cycle: &[Edge]) -> Option<(usize, usize)> {
     let transaction = |at: usize| index.transaction(cycle[at % cycle.len()].from as usize);
     for skipped in (2..cycle.len()).rev() {
@@ -115,7 +115,7 @@ fn violation(index: &Index<'_>, timelines: &[Timeline<'_>], cycle: &[Edge]) -> V
     Violation { kind: kind(cycle), transactions, text }
 }
 
-/// The name of a cycle, by the reasons of its edges.
+/// Classifies a cycle by its edge types.
 fn kind(cycle: &[Edge]) -> Kind {
     let count = |why: Why| cycle.iter().filter(|edge| edge.why == why).count();
     let is_anti = |edge: &Edge| matches!(edge.why, Why::IsReplaced | Why::IsJoined);

@@ -1,7 +1,7 @@
-//! The order of transactions, with reasons: from each transaction's reads, and from each key's states.
+//! Derives dependency edges from each transaction's reads and each key's states.
 //!
-//! Every edge is certain. Where a state in between has no known writer, an edge goes on to the next
-//! known one: a reader of a state comes before the writers of all later states.
+//! Every edge is certain. If an intermediate state has no known writer, the edge points to the next
+//! known one, because the reader of a state precedes the writers of all later states.
 
 use crate::history::History;
 use crate::history::evidence::sightings;
@@ -10,19 +10,19 @@ use crate::history::index::Index;
 use crate::history::timeline::Timeline;
 use crate::history::{Operation, Transaction};
 
-/// One transaction, or moment, comes before another.
+/// An ordering between two transactions or points in time.
 #[derive(Clone, Copy, Debug)]
 pub struct Edge {
     pub from: u32,
     pub to: u32,
     pub why: Why,
-    /// The key, unless it is for time.
+    /// The key. Unused for real-time edges.
     pub key: u32,
-    /// The state that was read, or replaced, or that replaces, unless it is for time.
+    /// The state that was read, replaced or written. Unused for real-time edges.
     pub state: u32,
 }
 
-/// The reason of an edge.
+/// The type of dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Why {
     /// `to` wrote a later state of a key than `from`.
@@ -31,9 +31,9 @@ pub enum Why {
     Reads = 2,
     /// `from` read the state that `to` replaced, or an earlier one.
     IsReplaced = 4,
-    /// `from` scanned a range without a key that `to` then created there.
+    /// `from` scanned a range in which `to` later created a key.
     IsJoined = 8,
-    /// `from` was over before `to` began.
+    /// `from` completed before `to` began.
     Time = 16,
 }
 
@@ -45,7 +45,7 @@ pub struct Edges<'i, 'a> {
 }
 
 impl<'i, 'a> Edges<'i, 'a> {
-    /// All edges but those of time, between the transactions that happened.
+    /// Collects all edges between applied transactions, except real-time edges.
     pub fn collect(index: &'i Index<'a>, timelines: &'i [Timeline<'a>], happened: &[bool]) -> Self {
         let mut edges = Edges { index, timelines, all: vec![] };
         for timeline in timelines {
@@ -88,7 +88,7 @@ impl<'i, 'a> Edges<'i, 'a> {
                 Operation::Get { key, found: None } if !own.contains(&&key[..]) => {
                     self.add_absence(reader, self.index.number(key), Why::IsReplaced);
                 }
-                // A delete that was told of no version has read absence.
+                // A delete that returned version 0 observed that the key was absent.
                 Operation::Delete { key, version: Some(0) } if !own.contains(&&key[..]) => {
                     self.add_absence(reader, self.index.number(key), Why::IsReplaced);
                 }
@@ -113,7 +113,8 @@ impl<'i, 'a> Edges<'i, 'a> {
         self.add_read(reader, timeline, (absence.first, absence.last), why);
     }
 
-    /// A read at one of several positions: behind the first, before the end of the last.
+    /// Adds a read with an uncertain position: after the first candidate and before the end of the
+    /// last.
     fn add_read(&mut self, reader: usize, timeline: &Timeline<'_>, at: (usize, usize), why: Why) {
         let writer = |state: usize| timeline.states[state].writer;
         if let Some(state) = timeline.written_before(at.0)
@@ -129,11 +130,12 @@ impl<'i, 'a> Edges<'i, 'a> {
     }
 }
 
-/// Adds the edges of time: transactions, then moments, are the nodes; returns how many there are.
+/// Adds real-time edges and returns the node count. Transactions are numbered first, then time
+/// nodes.
 ///
-/// A moment is the end of a transaction. From each transaction to its end, from each moment to the
-/// next, and from the last moment before it to each transaction: with three edges a transaction,
-/// whatever the concurrency, exactly those who were over are before those who began.
+/// A time node represents a transaction's completion. Edges lead from each transaction to its time
+/// node, from each time node to the next, and to each transaction from the last time node before it
+/// began. Three edges per transaction thus encode the exact real-time order at any concurrency.
 pub fn add_time(history: &History, happened: &[bool], edges: &mut Vec<Edge>) -> usize {
     let transactions = &history.transactions;
     let takes_part = |at: &usize| happened[*at];
@@ -159,7 +161,7 @@ pub fn add_time(history: &History, happened: &[bool], edges: &mut Vec<Edge>) -> 
     transactions.len() + ends.len()
 }
 
-/// An edge in words.
+/// Describes an edge.
 pub fn explain(index: &Index<'_>, timelines: &[Timeline<'_>], edge: &Edge) -> String {
     let (from, to) = (name(edge.from as usize), name(edge.to as usize));
     let state = || {

@@ -1,9 +1,9 @@
-//! The proofs of a history about single writes: which transactions happened, at which revisions, and
-//! the claims about each key's states.
+//! Gathers evidence about individual writes: which transactions were applied, at which revisions,
+//! and which states each key had.
 //!
-//! A transaction of unknown outcome happened if somebody saw a value that it left. Its revision on
-//! that shard is then the record's, for all its writes there. Finds the violations that one read
-//! and one write show.
+//! A transaction with an unknown outcome was applied if one of its values was read. That record's
+//! revision then holds for all of its writes on the shard. Also finds violations that involve just
+//! one read and one write.
 
 use std::collections::HashSet;
 
@@ -11,11 +11,12 @@ use crate::history::explain::{list, name};
 use crate::history::index::Index;
 use crate::history::{Kind, Operation, Outcome, Record, Violation};
 
-/// The evidence of a history.
+/// The evidence gathered from a history.
 pub struct Evidence<'a> {
     /// By transaction: true if it certainly happened.
     pub happened: Vec<bool>,
-    /// By transaction: shard, revision there, and the key that showed it (none if it was told).
+    /// Per transaction: the shard, the revision, and the key that revealed it (`None` if the
+    /// response reported it).
     places: Vec<Vec<(u16, u64, Option<u32>)>>,
     pub claims: Vec<Claim<'a>>,
     pub violations: Vec<Violation>,
@@ -64,10 +65,10 @@ pub fn sightings<'a>(index: &Index<'a>, transaction: usize) -> Vec<Sighting<'a>>
 }
 
 impl<'a> Evidence<'a> {
-    /// Goes through the whole history.
+    /// Gathers evidence from the whole history.
     pub fn gather(index: &Index<'a>) -> Self {
         let transactions = &index.history.transactions;
-        let told = |outcome: &Outcome| match outcome {
+        let claimed = |outcome: &Outcome| match outcome {
             Outcome::Committed { revisions } => {
                 revisions.iter().map(|(shard, revision)| (*shard, *revision, None)).collect()
             }
@@ -75,7 +76,7 @@ impl<'a> Evidence<'a> {
         };
         let mut evidence = Evidence {
             happened: (0..transactions.len()).map(|at| index.is_committed(at)).collect(),
-            places: transactions.iter().map(|transaction| told(&transaction.outcome)).collect(),
+            places: transactions.iter().map(|transaction| claimed(&transaction.outcome)).collect(),
             claims: vec![],
             violations: vec![],
             reported: HashSet::new(),
@@ -97,8 +98,8 @@ impl<'a> Evidence<'a> {
         places.iter().find(|place| place.0 == shard).map(|place| place.1)
     }
 
-    /// Returns true if a transaction made its revision on a shard itself. A transaction that changed
-    /// nothing is told a revision of others.
+    /// Returns true if a transaction created its revision on a shard. A transaction that changed
+    /// nothing is given an existing revision.
     fn is_own(index: &Index<'_>, transaction: usize, shard: u16) -> bool {
         let mut effects = index.effects(transaction).iter();
         effects.any(|effect| {
@@ -106,7 +107,7 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// Returns true if the state that a transaction left of a key has its place among the key's states.
+    /// Returns true if a transaction's write has a known position among the key's states.
     pub fn is_placed(&self, index: &Index<'_>, transaction: usize, key: u32) -> bool {
         let shard = index.shards[key as usize];
         self.happened[transaction]
@@ -172,7 +173,7 @@ impl<'a> Evidence<'a> {
         self.claims.push(claim);
     }
 
-    /// Notes that a state which `writer` left was seen. False if it cannot be there.
+    /// Records that a state written by `writer` was observed. Returns false if that is impossible.
     fn place(
         &mut self,
         index: &Index<'a>,

@@ -1,13 +1,13 @@
-//! Transactions in the text of a violation.
+//! Formats transactions for violation reports.
 
 use crate::history::index::Index;
 
-/// A transaction's name in reports: `T` and its place in the history.
+/// A transaction's name in reports: `T` followed by its index in the history.
 pub fn name(transaction: usize) -> String {
     format!("T{transaction}")
 }
 
-/// Transactions with all that they did, each on lines of its own.
+/// Lists transactions with all of their operations.
 pub fn list(index: &Index<'_>, transactions: &[usize]) -> String {
     let mut shown: Vec<usize> = vec![];
     for transaction in transactions {

@@ -1,8 +1,8 @@
-//! Histories that are right by construction: transactions executed one after the other.
+//! Generates histories that are correct by construction, by executing transactions serially.
 //!
-//! Each takes effect at a tick of its own and is seen to begin before and to end after that, so that
-//! others overlap it. What a transaction of unknown outcome did is not told to anybody. Shares no
-//! code with the checker.
+//! Each transaction takes effect at a distinct tick but appears to begin earlier and end later, so
+//! transactions overlap. The effects of transactions with unknown outcomes are not recorded. Shares
+//! no code with the checker.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +10,19 @@ use aspen_core::placement::ShardRouter;
 
 use crate::history::{History, Operation, Outcome, Record, Transaction};
 
-/// Ticks between two transactions' moments of effect.
+/// Ticks between consecutive serialization points.
 const TICKS: u64 = 100;
 
 /// The plan of one transaction.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub steps: Vec<Step>,
-    /// The end that the transaction shall have. The revisions are filled in.
+    /// The intended outcome. Revisions are filled in during execution.
     pub outcome: Outcome,
     /// True if the transaction takes effect although its outcome is unknown.
     pub happens: bool,
-    /// True if the transaction is told the versions that it wrote, if it commits.
-    pub is_told: bool,
+    /// True if a successful commit reports the written versions.
+    pub is_reported: bool,
     /// Ticks from its beginning to its effect, and from there to its end.
     pub around: (u64, u64),
 }
@@ -40,17 +40,17 @@ pub enum Step {
     Delete(u8),
 }
 
-/// Numbers that look like chance and follow from a seed (splitmix64).
+/// A seeded pseudorandom number generator (splitmix64).
 #[derive(Clone, Debug)]
 pub struct Choices(u64);
 
 impl Choices {
-    /// Another sequence for each seed.
+    /// Creates a generator. Each seed yields a different sequence.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// One of 0 to `limit - 1`.
+    /// Returns a number in `0..limit`.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -59,7 +59,7 @@ impl Choices {
         (mixed ^ (mixed >> 31)) % limit
     }
 
-    /// A plan over this many keys: mostly committed, each overlapping a few others.
+    /// Returns a random plan over `keys` keys. Most plans commit, and each overlaps a few others.
     pub fn plan(&mut self, keys: u8) -> Plan {
         let keys = u64::from(keys);
         let steps = (0..=self.below(4)).map(|_| {
@@ -78,11 +78,17 @@ impl Choices {
             _ => Outcome::Committed { revisions: BTreeMap::new() },
         };
         let around = (self.below(8 * TICKS), self.below(8 * TICKS));
-        Plan { steps, outcome, happens: self.below(2) == 0, is_told: self.below(10) > 0, around }
+        Plan {
+            steps,
+            outcome,
+            happens: self.below(2) == 0,
+            is_reported: self.below(10) > 0,
+            around,
+        }
     }
 }
 
-/// The store, one transaction at a time.
+/// A model store that executes one transaction at a time.
 #[derive(Clone)]
 struct Store {
     router: ShardRouter,
@@ -128,12 +134,12 @@ fn key(number: u8) -> String {
 
 impl Store {
     fn execute(&mut self, at: usize, plan: &Plan) -> (Vec<Operation>, BTreeMap<u16, u64>) {
-        let is_told = plan.is_told && matches!(plan.outcome, Outcome::Committed { .. });
+        let is_reported = plan.is_reported && matches!(plan.outcome, Outcome::Committed { .. });
         let mut changed = BTreeMap::new();
         let mut operations = vec![];
         for (number, step) in plan.steps.iter().enumerate() {
             let value = format!("{at}.{number}");
-            operations.push(self.step(*step, value, is_told, &mut changed));
+            operations.push(self.step(*step, value, is_reported, &mut changed));
         }
         let mut revisions = BTreeMap::new();
         for (shard, is_changed) in changed {
@@ -149,7 +155,7 @@ impl Store {
         &mut self,
         step: Step,
         value: String,
-        is_told: bool,
+        is_reported: bool,
         changed: &mut BTreeMap<u16, bool>,
     ) -> Operation {
         match step {
@@ -172,13 +178,13 @@ impl Store {
                 let record =
                     Record { value: value.clone(), version, create_revision, mod_revision };
                 self.records.insert(key.clone(), record);
-                Operation::Set { key, value, version: is_told.then_some(version) }
+                Operation::Set { key, value, version: is_reported.then_some(version) }
             }
             Step::Delete(number) => {
                 let key = key(number);
                 let removed = self.records.remove(&key).map_or(0, |record| record.version);
                 self.revision(&key, removed > 0, changed);
-                Operation::Delete { key, version: is_told.then_some(removed) }
+                Operation::Delete { key, version: is_reported.then_some(removed) }
             }
         }
     }

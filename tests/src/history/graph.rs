@@ -6,24 +6,24 @@ use std::collections::VecDeque;
 
 use crate::history::edges::{Edge, Why};
 
-/// Edges looked at in search of the shortest cycle of one component: about a tenth of a second.
+/// Maximum edges examined when searching a component for its shortest cycle: about 100 ms.
 const SEARCH_EDGES_MAX: usize = 5_000_000;
 
-/// Nodes 0 to `transactions` are transactions, the others moments.
+/// Nodes below `transactions` are transactions; the rest are time nodes.
 pub struct Graph {
     nodes: usize,
     transactions: usize,
-    /// Per node, where its edges begin; and the end of all.
+    /// The offset of each node's first edge, followed by the total count.
     first_edge: Vec<u32>,
     edges: Vec<Edge>,
 }
 
-/// Which edges are looked at: a sum of [`Why`].
+/// The edge types to follow, as a bitmask of [`Why`].
 #[derive(Clone, Copy)]
 pub struct Level(u8);
 
 impl Level {
-    /// Edges of these reasons.
+    /// Selects the given edge types.
     pub fn of(reasons: &[Why]) -> Level {
         Level(reasons.iter().map(|why| *why as u8).sum())
     }
@@ -33,7 +33,7 @@ impl Level {
     }
 }
 
-/// Tarjan's state of one node.
+/// Per-node state for Tarjan's algorithm.
 #[derive(Clone, Copy)]
 struct Mark {
     index: u32,
@@ -43,7 +43,7 @@ struct Mark {
 
 const UNSEEN: u32 = u32::MAX;
 
-/// The notes of the search for a cycle about a node.
+/// Per-node state for the cycle search.
 #[derive(Clone, Copy)]
 struct Visit {
     /// The start of the search that wrote this.
@@ -72,11 +72,11 @@ impl Graph {
         Graph { nodes, transactions, first_edge, edges }
     }
 
-    fn is_moment(&self, node: u32) -> bool {
+    fn is_timestamp(&self, node: u32) -> bool {
         node as usize >= self.transactions
     }
 
-    /// The components of more than one node (Tarjan, with a stack of its own).
+    /// Returns the components with more than one node (iterative Tarjan's algorithm).
     pub fn components(&self, level: Level) -> Vec<Vec<u32>> {
         let mut marks = vec![Mark { index: UNSEEN, low: 0, is_on_stack: false }; self.nodes];
         let (mut found, mut stack, mut calls, mut count) = (vec![], vec![], vec![], 0);
@@ -124,14 +124,14 @@ impl Graph {
         found
     }
 
-    /// The shortest cycle of a component that the limit on work lets us find.
+    /// Returns the shortest cycle found in a component within the search budget.
     pub fn shortest_cycle(&self, component: &[u32], level: Level) -> Vec<Edge> {
         let none = Visit { search: UNSEEN, distance: 0, by: 0 };
         let mut visits = vec![none; self.nodes];
         let mut inside = vec![false; self.nodes];
         component.iter().for_each(|node| inside[*node as usize] = true);
         let (mut best, mut length, mut work) = (vec![], u32::MAX, 0);
-        for start in component.iter().filter(|node| !self.is_moment(**node)) {
+        for start in component.iter().filter(|node| !self.is_timestamp(**node)) {
             if let Some((by, found)) =
                 self.search(*start, level, &inside, &mut visits, length, &mut work)
             {
@@ -145,8 +145,8 @@ impl Graph {
         best
     }
 
-    /// The shortest way from a node back to it, if below `limit`: its last edge and its length. To
-    /// go on from a moment costs nothing, so that time counts as one edge however long it is.
+    /// Returns the last edge and length of the shortest cycle through a node, if shorter than
+    /// `limit`. Edges out of time nodes cost nothing, so any real-time path counts as one edge.
     fn search(
         &self,
         start: u32,
@@ -160,7 +160,7 @@ impl Graph {
         let mut queue = VecDeque::from([(start, 0)]);
         visits[start as usize] = Visit { search: start, distance: 0, by: 0 };
         while let Some((node, distance)) = queue.pop_front() {
-            let cost = u32::from(!self.is_moment(node));
+            let cost = u32::from(!self.is_timestamp(node));
             if distance + cost >= limit {
                 break;
             }
@@ -192,7 +192,7 @@ impl Graph {
         best
     }
 
-    /// The cycle that a search found, in order, without the moments.
+    /// Reconstructs the cycle that a search found, omitting time nodes.
     fn trace(&self, start: u32, last: u32, visits: &[Visit]) -> Vec<Edge> {
         let mut edges = vec![self.edges[last as usize]];
         let mut node = edges[0].from;
@@ -205,7 +205,7 @@ impl Graph {
         let mut cycle: Vec<Edge> = vec![];
         for edge in edges {
             match cycle.last_mut() {
-                Some(open) if self.is_moment(open.to) => open.to = edge.to,
+                Some(open) if self.is_timestamp(open.to) => open.to = edge.to,
                 _ => cycle.push(edge),
             }
         }

@@ -1,7 +1,7 @@
-//! The history with numbers for names, and the sum of each transaction's effect on each key.
+//! Indexes a history by key number and summarizes each transaction's effect on each key.
 //!
-//! Keys are numbered in their order, so that a range of keys is a range of numbers. Panics on a
-//! history that cannot be checked: that is a mistake of the recorder, not of the store.
+//! Keys are numbered in sort order, so a key range maps to a range of numbers. Panics on a
+//! malformed history, which indicates a bug in the recorder rather than the store.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -10,7 +10,7 @@ use aspen_core::placement::ShardRouter;
 
 use crate::history::{History, Operation, Outcome, Transaction};
 
-/// A history, ready to be asked.
+/// An indexed history.
 pub struct Index<'a> {
     pub history: &'a History,
     /// The keys, by number.
@@ -20,7 +20,7 @@ pub struct Index<'a> {
     numbers: HashMap<&'a str, u32>,
     writes: HashMap<(u32, &'a str), Write>,
     effects: Vec<Effect<'a>>,
-    /// Per transaction, where its effects begin; and the end of all.
+    /// The offset of each transaction's first effect, followed by the total count.
     first_effect: Vec<usize>,
 }
 
@@ -36,20 +36,20 @@ pub struct Write {
 #[derive(Clone, Copy)]
 pub struct Effect<'a> {
     pub key: u32,
-    /// Sets, all of them.
+    /// The total number of sets.
     pub sets: u64,
     /// Sets after the last delete.
     pub tail_sets: u64,
     pub deletes: bool,
     /// The value it left; `None` if it left the key absent.
     pub value: Option<&'a str>,
-    /// The key's version before it, as far as it was told.
+    /// The key's version before the transaction, if reported.
     pub before: Option<u64>,
-    /// The key's version after it, as far as it was told.
+    /// The key's version after the transaction, if reported.
     pub after: Option<u64>,
-    /// True if the transaction changed the key; `None` for a delete whose result was not told.
+    /// True if the transaction changed the key; `None` for a delete with no reported result.
     pub changed: Option<bool>,
-    /// Told versions that do not follow each other, if any.
+    /// A pair of reported versions that are not consecutive, if any.
     pub broken: Option<(u64, u64)>,
 }
 
@@ -117,12 +117,12 @@ impl<'a> Index<'a> {
         &self.history.transactions[at]
     }
 
-    /// Returns true if a transaction ended in this way.
+    /// Returns true if a transaction committed.
     pub fn is_committed(&self, at: usize) -> bool {
         matches!(self.transaction(at).outcome, Outcome::Committed { .. })
     }
 
-    /// The number of a key that occurs.
+    /// Returns the number of a key, which must occur in the history.
     pub fn number(&self, key: &str) -> u32 {
         self.numbers[key]
     }
@@ -191,11 +191,11 @@ impl<'a> Effect<'a> {
         }
     }
 
-    fn expect(&mut self, expected: Option<u64>, told: Option<u64>, first: bool) {
-        if let (Some(expected), Some(told), false) = (expected, told, first)
-            && expected != told
+    fn expect(&mut self, expected: Option<u64>, reported: Option<u64>, first: bool) {
+        if let (Some(expected), Some(reported), false) = (expected, reported, first)
+            && expected != reported
         {
-            self.broken = Some((expected, told));
+            self.broken = Some((expected, reported));
         }
     }
 }

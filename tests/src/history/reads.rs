@@ -1,7 +1,7 @@
-//! The reads of one transaction agree with each other, whatever other transactions did.
+//! Checks that a transaction's reads are internally consistent.
 //!
-//! A key that was read or written once is known: to read it again gives the same. A scan makes known
-//! that the keys of its range which it did not give are absent.
+//! Once a key has been read or written, reading it again must return the same value. A scan
+//! establishes that all other keys in its range are absent.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ pub fn check_reads(index: &Index<'_>, transaction: usize, violations: &mut Vec<V
 }
 
 impl<'a> OwnView<'a> {
-    /// A read of a key; `kind` if another one gave something else.
+    /// Records a read, and reports `kind` if it contradicts an earlier one.
     fn read(&mut self, key: &'a str, found: Option<&'a Record>, kind: Kind) {
         let value = found.map(|record| &record.value[..]);
         let is_scanned = self.scanned.iter().any(|(start, end)| is_inside(key, start, *end));

@@ -1,9 +1,9 @@
 //! A log that concurrent clients write their transactions to, with a logical clock.
 //!
-//! Promises that the recorded time of a transaction includes the real one: it is invoked before
-//! anything is sent, and completed after its outcome is there. One tick per event is enough for the
-//! order of time within one process. A transaction whose task goes away without a word is recorded
-//! with an unknown outcome and the writes that it was about to make.
+//! Guarantees that a transaction's recorded interval contains its real one: it is invoked before
+//! anything is sent and completed after the outcome arrives. One tick per event captures real-time
+//! order within a process. If a task is dropped, its transaction is recorded with an unknown
+//! outcome and the attempted writes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,14 +23,14 @@ struct Log {
     transactions: Mutex<Vec<Transaction>>,
 }
 
-/// A transaction under way.
+/// An in-flight transaction.
 #[derive(Debug)]
 #[must_use = "dropped at once, its outcome is unknown"]
 pub struct Running {
     log: Arc<Log>,
     process: u64,
     invoked: u64,
-    /// The operations that it may have done, if its end is never told.
+    /// The operations that may have been applied, in case no outcome is reported.
     attempt: Vec<Operation>,
     is_ended: bool,
 }
@@ -42,7 +42,7 @@ impl Recorder {
         Self { log: Arc::new(Log { shards, clock: AtomicU64::new(1), transactions }) }
     }
 
-    /// A client, by a number of its own, begins a transaction: to be called before it sends anything.
+    /// Begins a transaction for client `process`. Call this before sending any request.
     pub fn begin(&self, process: u64) -> Running {
         let log = self.log.clone();
         Running { process, invoked: log.tick(), log, attempt: vec![], is_ended: false }
@@ -54,19 +54,19 @@ impl Recorder {
         transactions.iter().rev().find(|transaction| transaction.process == process).cloned()
     }
 
-    /// Everything that has ended so far, in the order of its ends.
+    /// Returns all finished transactions, in completion order.
     pub fn history(&self) -> History {
         History { shards: self.log.shards, transactions: self.log.lock().clone() }
     }
 }
 
 impl Running {
-    /// Notes a request that is about to be sent: it may happen even if nobody hears of it.
+    /// Records a request before it is sent, because it may be applied even if no response arrives.
     pub fn attempt(&mut self, operations: Vec<Operation>) {
         self.attempt = operations;
     }
 
-    /// The outcome is known, with everything that was read and written.
+    /// Records the outcome, along with all reads and writes.
     pub fn end(mut self, outcome: Outcome, operations: Vec<Operation>) {
         self.write(outcome, operations);
     }
@@ -94,7 +94,7 @@ impl Log {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// A client that panicked has not spoiled the log: it is only ever appended to.
+    /// The log is append-only, so a client's panic cannot corrupt it.
     fn lock(&self) -> MutexGuard<'_, Vec<Transaction>> {
         self.transactions.lock().unwrap_or_else(PoisonError::into_inner)
     }

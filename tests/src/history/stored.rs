@@ -13,7 +13,7 @@ struct Head {
     shards: u16,
 }
 
-/// Why a text is no history.
+/// An error from parsing a history.
 #[derive(Debug)]
 pub struct StoredError {
     line: usize,

@@ -1,8 +1,8 @@
-//! The states of one key in their order, and the transactions that may have made more of them.
+//! A key's ordered states, and the transactions that may have written additional ones.
 //!
-//! Position `i` is the time from state `i` to state `i + 1`; position 0, before the first state, is
-//! absence. A read shows a position. There may be states that nobody saw and nobody was told of:
-//! every conclusion from positions holds with them as well.
+//! Position `i` is the interval from state `i` to state `i + 1`. At position 0 the key is absent.
+//! Each read observes one position. Conclusions drawn from positions remain valid even if some
+//! states were never observed or reported.
 
 use std::collections::HashMap;
 
@@ -14,24 +14,24 @@ use crate::history::{Kind, Outcome, Record, Violation};
 /// One key's states.
 pub struct Timeline<'a> {
     pub key: u32,
-    /// In order; the first is the absence before everything.
+    /// The states in order, starting with the initial absence.
     pub states: Vec<State<'a>>,
-    /// Transactions that may have written the key, or did, at a place that is not known.
+    /// Transactions that wrote the key, or may have, at an unknown position.
     pub maybe: Vec<usize>,
     /// Positions at which the key was absent, or may have been for a while.
     absences: Vec<usize>,
     /// The state that each writer left.
     own: HashMap<usize, usize>,
-    /// Per state, the first end of its writer or a later one's.
+    /// Per state, the earliest completion time among its writer and later writers.
     first_end: Vec<u64>,
-    /// Per state, the last beginning of its writer or an earlier one's.
+    /// Per state, the latest start time among its writer and earlier writers.
     last_begin: Vec<u64>,
 }
 
 /// A key as one transaction left it.
 #[derive(Clone, Copy)]
 pub struct State<'a> {
-    /// The revision that made it; if `is_exact` is not set, it came later than this.
+    /// The revision that created this state, or an exclusive lower bound if `is_exact` is false.
     pub revision: u64,
     pub is_exact: bool,
     pub is_present: bool,
@@ -76,7 +76,7 @@ impl<'a> Timeline<'a> {
         next.is_some_and(|record| record.create_revision <= self.states[state].revision)
     }
 
-    /// Prepares the answers below; to be called once, when the states are complete.
+    /// Precomputes data for the queries below. Call once, after all states are added.
     pub fn finish(&mut self, index: &Index<'_>) {
         let deletes = |writer: &usize| index.effect(*writer, self.key).is_some_and(|e| e.deletes);
         let hidden = self.maybe.iter().any(deletes);
@@ -108,8 +108,9 @@ impl<'a> Timeline<'a> {
 
     /// Returns the positions at which `reader` may have read that the key is absent.
     ///
-    /// The reader's own write comes directly behind it, or else the history is wrong anyway. If time
-    /// leaves no place, the nearest one before that, or behind it: a cycle shows it.
+    /// In a valid history, the reader's own write immediately follows that position. If real-time
+    /// order rules out every position, returns the nearest earlier or later one, so that a cycle
+    /// exposes the violation.
     pub fn absence(&self, index: &Index<'_>, reader: usize) -> Absence {
         let at = |position: usize| Absence { first: position, last: position };
         if self.absences.len() == 1 {
@@ -141,7 +142,7 @@ impl<'a> Timeline<'a> {
     }
 }
 
-/// One state from all that is said of it.
+/// Merges all claims about a state.
 fn merge<'a>(
     index: &Index<'a>,
     key: u32,
@@ -150,7 +151,7 @@ fn merge<'a>(
 ) -> State<'a> {
     let revision = claims[0].revision;
     let writer = claims.iter().find_map(|claim| claim.writer);
-    // A record that its writer cannot have left is reported elsewhere, and says nothing here.
+    // Ignore records that the writer cannot have produced; they are reported elsewhere.
     let proper = claims.iter().filter(|claim| claim.writer == writer);
     let mut proper = proper.filter_map(|claim| claim.seen);
     let seen = proper.next();
@@ -173,9 +174,9 @@ fn merge<'a>(
     let effect = writer.and_then(|writer| index.effect(writer, key));
     if let (Some(effect), Some(writer), Some((reader, record))) = (effect, writer, seen)
         && effect.value == Some(&record.value[..])
-        && let Some(told) = effect.after.filter(|told| *told != record.version)
+        && let Some(reported) = effect.after.filter(|reported| *reported != record.version)
     {
-        let what = format!("{} was told v{told}, {} read {record}", name(writer), name(reader));
+        let what = format!("{} was told v{reported}, {} read {record}", name(writer), name(reader));
         report(Kind::RecordsDisagree, what, vec![writer, reader]);
     }
     let is_present = effect.map_or(seen.is_some(), |effect| effect.value.is_some());

@@ -1,17 +1,17 @@
-//! The parts of a history: transactions, each with its operations, its answers and its times.
+//! The data model of a history: transactions with their operations, results and timing.
 //!
-//! A single read or write is a transaction of one operation. Serialized as JSON lines (`stored.rs`),
-//! for histories to be kept and checked again; that form is no promise to anybody else.
+//! A single read or write is a transaction with one operation. Histories are serialized as JSON
+//! lines (`stored.rs`) so that they can be saved and rechecked. That format is not stable.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Everything that clients did to some keys, from before they existed.
+/// All client operations on a set of initially absent keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// Shards of the cluster: they decide which revisions can be compared.
+    /// The number of shards, which determines which revisions are comparable.
     pub shards: u16,
     /// The transactions, in any order.
     pub transactions: Vec<Transaction>,
@@ -20,27 +20,27 @@ pub struct History {
 /// One transaction, as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Which client it was; for the reader of a report.
+    /// The client's number, shown in reports.
     pub process: u64,
     /// Tick at which it began, before anything was sent.
     pub invoked: u64,
-    /// Tick at which its outcome was there; without meaning if that is unknown.
+    /// Tick at which the outcome arrived; meaningless if the outcome is unknown.
     pub completed: u64,
-    /// The end of the transaction.
+    /// The transaction's outcome.
     pub outcome: Outcome,
     /// The operations, in order: a read that follows its own write of the key sees that write.
     pub operations: Vec<Operation>,
 }
 
-/// The end of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It happened: all of its reads and writes at one moment.
+    /// All of its reads and writes took effect atomically.
     Committed {
         /// By shard, the revision that the shard had after it. A shard may be missing.
         revisions: BTreeMap<u16, u64>,
     },
-    /// It certainly changed nothing. Its reads are true one by one, not all at one moment.
+    /// It definitely changed nothing. Its reads are individually valid but may not form a snapshot.
     Aborted,
     /// It may have happened, or may still happen.
     Unknown,
@@ -55,26 +55,26 @@ pub enum Operation {
         /// The record that was found, if any.
         found: Option<Record>,
     },
-    /// A read of all keys from `start` up to, but without, `end`; without an end, to the last key.
+    /// A read of all keys from `start` up to but excluding `end`, which may be unbounded.
     Scan {
         start: String,
-        /// The first key beyond.
+        /// The exclusive upper bound.
         end: Option<String>,
-        /// Everything that was there: no other key of the range existed.
+        /// All keys that existed in the range.
         found: Vec<(String, Record)>,
     },
     /// A write of one key.
     Set {
         key: String,
-        /// The value: no other write of the history stores the same one under this key.
+        /// The value, which is unique among the writes to this key.
         value: String,
-        /// The key's version after it, if told.
+        /// The key's new version, if reported.
         version: Option<u64>,
     },
     /// A removal of one key.
     Delete {
         key: String,
-        /// The version that was removed, if told; 0 if there was none.
+        /// The deleted version, if reported; 0 if the key was absent.
         version: Option<u64>,
     },
 }
@@ -92,7 +92,7 @@ pub struct Record {
 }
 
 impl Transaction {
-    /// A transaction that committed between two ticks and has done nothing yet.
+    /// Creates an empty transaction that committed between two ticks.
     pub fn new(invoked: u64, completed: u64) -> Self {
         let outcome = Outcome::Committed { revisions: BTreeMap::new() };
         Self { process: 0, invoked, completed, outcome, operations: vec![] }
@@ -103,7 +103,7 @@ impl Transaction {
         if self.outcome == Outcome::Unknown { u64::MAX } else { self.completed }
     }
 
-    /// Returns true if the transaction was over before `other` began.
+    /// Returns true if the transaction completed before `other` began.
     pub fn is_before(&self, other: &Transaction) -> bool {
         self.end() < other.invoked
     }

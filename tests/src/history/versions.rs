@@ -1,35 +1,36 @@
-//! The states of a key add up: versions count every write since the key was created.
+//! Checks that a key's version counts every write since the key was created.
 //!
 //! ```text
-//! r3 v1   r5 v2   r9 v4        one write is missing between r5 and r9: some transaction of unknown
-//!                              outcome did it, or else one of the others was applied twice
-//! r3 v1   r5 v2   r9 v1        the key was deleted and created again: somebody must have done it
+//! r3 v1   r5 v2   r9 v4      a write is missing between r5 and r9: either it had an unknown
+//!                            outcome, or another write was applied twice
+//! r3 v1   r5 v2   r9 v1      the key was recreated, so some transaction must have deleted it
 //! ```
 //!
-//! Missing writes are added up, always as the least that can be, and compared with those that transactions
-//! of unknown outcome or place could have done. If just one could have done it, it happened there.
+//! The minimum number of missing writes is compared with the writes of transactions whose outcome
+//! or position is unknown. If there is exactly one candidate, it must have been applied at that
+//! position.
 
 use crate::history::explain::{list, name};
 use crate::history::index::Index;
 use crate::history::timeline::{State, Timeline};
 use crate::history::{Kind, Violation};
 
-/// The key as the walk has come to it.
+/// The state of a walk along a key's timeline.
 struct Walk<'t, 'a> {
     timeline: &'t Timeline<'a>,
     index: &'t Index<'a>,
-    /// The version after the state before; with the least of what is not known.
+    /// A lower bound on the version after the previous state.
     version: u64,
-    /// Sets in `version` whose place in the count is not known.
+    /// Sets counted in `version` whose position is unknown.
     loose: u64,
-    /// The revision that created the key, if it is present and that was told.
+    /// The key's create revision, if the key exists and the revision was reported.
     created: Option<u64>,
-    /// Writes that nobody is known to have done, so far.
+    /// Writes that are unaccounted for so far.
     missing: Missing,
-    /// Writes that could have been those.
+    /// Writes that could account for them.
     possible: Missing,
     found: Vec<Violation>,
-    /// Before which state which transaction wrote.
+    /// Inferred writes, as pairs of the following state and the writer.
     inferred: Vec<(usize, usize)>,
 }
 
@@ -39,8 +40,8 @@ struct Missing {
     deletes: u64,
 }
 
-/// Checks one key, adds states that are proven to the timeline, and gives the transactions that
-/// therefore happened.
+/// Checks one key, adds inferred states to the timeline, and returns the transactions proven to
+/// have been applied.
 pub fn check_versions<'a>(
     index: &Index<'a>,
     timeline: &mut Timeline<'a>,
@@ -85,20 +86,20 @@ fn insert<'a>(index: &Index<'a>, timeline: &mut Timeline<'a>, inferred: &[(usize
 }
 
 impl Walk<'_, '_> {
-    /// Goes on to a state: from the version before it, past its writer, to the version after it.
+    /// Advances to a state, checking the versions before and after its write.
     fn step(&mut self, at: usize) {
         let state = self.timeline.states[at];
         let Some(effect) = self.timeline.effect(self.index, at) else {
-            // Nobody could have written it, which is reported elsewhere: the walk starts from there.
+            // The state has no possible writer, which is reported elsewhere. Restart the walk here.
             self.version = state.record.map_or(0, |record| record.version);
             (self.loose, self.created) = (0, state.record.map(|record| record.create_revision));
             return;
         };
-        if let Some((expected, told)) = effect.broken {
+        if let Some((expected, reported)) = effect.broken {
             self.report(
                 at,
                 Kind::NonMonotonicVersions,
-                format!("v{told} where v{expected} is next"),
+                format!("v{reported} where v{expected} is next"),
             );
         }
         let after = state.record.map(|record| record.version).or(effect.after);
@@ -123,7 +124,7 @@ impl Walk<'_, '_> {
             Some(record) => Some(record.create_revision),
             None if !state.is_present => None,
             None if effect.deletes || before == Some(0) => Some(new),
-            // Unless it may have been deleted and created again without anybody being told.
+            // This does not hold if the key may have been deleted and recreated unobserved.
             None => self.created.filter(|_| is_exact && self.possible.deletes == 0),
         };
     }
@@ -141,7 +142,7 @@ impl Walk<'_, '_> {
             let what = format!("v{before} before it, and yet created at r{created}");
             return self.report(at, Kind::NonMonotonicVersions, what);
         }
-        // A record that was there before its writer was created by an earlier one.
+        // A record that predates its writer was created by an earlier writer.
         let kept = created.filter(|created| !fresh && *created <= past);
         if let Some(created) = kept
             && (self.version == 0
@@ -158,7 +159,7 @@ impl Walk<'_, '_> {
         self.miss(at, missing, before);
     }
 
-    /// Notes the writes that others must have made between a state and the one before it.
+    /// Records the writes that must have occurred between a state and its predecessor.
     fn miss(&mut self, at: usize, missing: Missing, before: u64) {
         let Missing { sets, deletes } = missing;
         let was = self.missing;
@@ -176,7 +177,7 @@ impl Walk<'_, '_> {
         }
     }
 
-    /// If just one transaction can have made the missing write, it did.
+    /// Attributes a missing write to a transaction if it is the only candidate.
     fn infer(&mut self, at: usize, missing: Missing) {
         let key = self.timeline.key;
         let effect = |writer: &usize| self.index.effect(*writer, key);

@@ -1,15 +1,15 @@
-//! The ways in which a history can be wrong, each by its name in the field.
+//! The anomalies that a history can contain, under their standard names.
 
 use std::fmt;
 
-/// One thing that no strictly serializable store with Aspen's versions can do.
+/// A violation of strict serializability or of Aspen's versioning rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The kind of violation.
     pub kind: Kind,
-    /// The transactions that show it, by their place in the history; a cycle in its order.
+    /// The indexes of the transactions involved, in cycle order if they form a cycle.
     pub transactions: Vec<usize>,
-    /// Why it is one, with those transactions written out.
+    /// An explanation that lists those transactions.
     pub text: String,
 }
 
@@ -19,10 +19,11 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Kinds of violation: first those that single reads and versions show, then those that only cycles show.
+/// Kinds of violation: first those that single reads and versions show, then those that only cycles
+/// show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// A value of a transaction that aborted was read (Adya's G1a).
+    /// A value written by an aborted transaction was read (Adya's G1a).
     AbortedRead,
     /// A value was read that nobody wrote to that key.
     UnwrittenRead,
@@ -30,41 +31,41 @@ pub enum Kind {
     IntermediateRead,
     /// A transaction did not see its own write.
     InternalRead,
-    /// A scan gave a key twice, or one outside of its range.
+    /// A scan returned a key twice, or a key outside its range.
     BadScan,
     /// One write exists at two revisions: it was applied twice.
     DuplicateWrite,
-    /// Writes of one transaction to one shard are there at different revisions.
+    /// A transaction's writes to one shard have different revisions.
     TornTransaction,
     /// Two transactions wrote a key at one revision.
     TwoWriters,
     /// The same state of a key was described in two ways.
     RecordsDisagree,
-    /// Versions or revisions of a key went back, or do not fit each other.
+    /// A key's versions or revisions decreased or are inconsistent.
     NonMonotonicVersions,
-    /// A key counted more writes than there were: one was applied twice.
+    /// A key's version exceeds the number of writes, so a write was applied twice.
     VersionGap,
-    /// A key began anew although nobody deleted it.
+    /// A key was recreated without having been deleted.
     LostWrite,
-    /// Writes replace each other in a circle (G0).
+    /// Write dependencies form a cycle (G0).
     WriteCycle,
-    /// Writes and reads follow each other in a circle (G1c).
+    /// Write and read dependencies form a cycle (G1c).
     CircularReads,
     /// A transaction replaced a state that it had not read (G-single on one key).
     LostUpdate,
-    /// A transaction read states that were never there together (G-single).
+    /// A transaction read states that never coexisted (G-single).
     ReadSkew,
     /// Two readers saw two writes in opposite orders.
     LongFork,
-    /// Each of some transactions read a state that another replaced (G2-item).
+    /// Several transactions each read a state that another one replaced (G2-item).
     WriteSkew,
     /// A scan did not see a key that an order of the transactions requires (G2).
     Phantom,
-    /// A read missed a write that was done before it began.
+    /// A read missed a write that completed before the read began.
     StaleRead,
-    /// A read saw a write that began only after it was over.
+    /// A read saw a write that began after the read completed.
     FutureRead,
-    /// Writes took effect against the order of time.
+    /// Writes took effect out of real-time order.
     WriteOrder,
 }
 

@@ -1,8 +1,8 @@
-//! Random transactions on few keys, through the client: the only part of the history that knows it.
+//! Runs random transactions on a few keys. This is the only history module that uses the client.
 //!
-//! One recorded transaction is work that the store promises to do at one moment: a single get, a scan
-//! of one page of one shard, a blind write, or a transaction whose reads are checked when it commits.
-//! Reads that a transaction only made on the way are part of it because it expects them.
+//! Each recorded transaction is an operation that the store guarantees to be atomic: a get, a
+//! single-page scan of one shard, a blind write, or a transaction whose reads are validated at
+//! commit. A transaction's earlier reads are included because they are in its read set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use aspen_client::{
 
 use crate::history::{Choices, Operation, Outcome, Record, Recorder};
 
-/// A client with its recorder and its choices.
+/// A client with its recorder and random number generator.
 pub struct Workload {
     client: Client,
     recorder: Recorder,
@@ -21,22 +21,22 @@ pub struct Workload {
     choices: Choices,
     prefix: &'static str,
     keys: u64,
-    /// Values written so far: with the process, they make each value the only one.
+    /// The number of values written. Combined with the process number, it makes each value unique.
     values: u64,
 }
 
 impl Workload {
-    /// Keys that all clients together work on; they live on one shard.
+    /// The number of keys shared by all clients. They live on one shard.
     pub const KEYS: u64 = 10;
     const PREFIX: &str = "{hot}/";
 
-    /// Choices follow from the number of the process and the seed.
+    /// Creates a workload whose choices are determined by `process` and `seed`.
     pub fn new(client: Client, recorder: Recorder, process: u64, seed: u64) -> Self {
         Self::on(Self::PREFIX, client, recorder, process, seed)
     }
 
-    /// On keys of another prefix, which ends with a slash. If it has no tag, the keys live on all
-    /// shards: then there are no scans, for a plain one is of several moments.
+    /// Uses a different key prefix, which must end with a slash. Without a tag, the keys span all
+    /// shards and scans are skipped, because a plain scan is not a snapshot read.
     pub fn on(
         prefix: &'static str,
         client: Client,
@@ -48,7 +48,7 @@ impl Workload {
         Self { client, recorder, process, choices, prefix, keys: Self::KEYS, values: 0 }
     }
 
-    /// Does one thing to one key and records it.
+    /// Performs and records one single-key operation.
     pub async fn register_step(&mut self) {
         match self.choices.below(8) {
             0..4 => self.get().await,
@@ -63,14 +63,14 @@ impl Workload {
         }
     }
 
-    fn is_across(&self) -> bool {
+    fn is_cross_shard(&self) -> bool {
         !self.prefix.starts_with('{')
     }
 
-    /// Does one piece of work and records it with its outcome.
+    /// Performs one operation and records its outcome.
     pub async fn step(&mut self) {
         match self.choices.below(10) {
-            1 if !self.is_across() => self.scan().await,
+            1 if !self.is_cross_shard() => self.scan().await,
             0 | 1 => self.get().await,
             2 => {
                 let set = self.set();
@@ -103,9 +103,9 @@ impl Workload {
         self.get_key(key).await;
     }
 
-    /// Reads every key: at the end, this shows which unknown outcomes happened.
+    /// Reads every key. At the end of a run, this reveals which unknown writes were applied.
     pub async fn read_all(&self) {
-        match self.is_across() {
+        match self.is_cross_shard() {
             false => self.scan().await,
             true => {
                 for number in 0..self.keys {
@@ -126,7 +126,7 @@ impl Workload {
         }
     }
 
-    /// Reads all keys at once.
+    /// Reads all keys in one scan.
     pub async fn scan(&self) {
         let range = KeyRange::prefix(self.prefix);
         let running = self.recorder.begin(self.process);
@@ -158,7 +158,7 @@ impl Workload {
     /// Reads some keys or all of them, then writes some, if nothing read has changed.
     async fn transaction(&mut self) {
         let (read_keys, write_keys) = (self.some_keys(3), self.some_keys(3));
-        let is_range = self.choices.below(4) == 0 && !self.is_across();
+        let is_range = self.choices.below(4) == 0 && !self.is_cross_shard();
         let mut running = self.recorder.begin(self.process);
         let (mut reads, mut read_set) = (vec![], vec![]);
         if is_range {
@@ -200,7 +200,7 @@ impl Workload {
         running.end(outcome, operations);
     }
 
-    /// Commits the reads and the writes to be made, and fills in the versions.
+    /// Commits the read set and pending writes, and fills in the versions.
     async fn commit(
         &self,
         read_set: Vec<Read>,
@@ -211,18 +211,18 @@ impl Workload {
         let command = WriteCommand::OptimisticTransaction { read_set, write_set };
         let outcome = match self.client.write(command).await {
             Ok(committed) => {
-                for (write, told) in writes.iter_mut().zip(&committed.results) {
+                for (write, reported) in writes.iter_mut().zip(&committed.results) {
                     if let Operation::Set { version, .. } | Operation::Delete { version, .. } =
                         write
-                        && let OperationResult::Written { version: told }
-                        | OperationResult::Deleted { version: told } = told
+                        && let OperationResult::Written { version: reported }
+                        | OperationResult::Deleted { version: reported } = reported
                     {
-                        *version = Some(told.get());
+                        *version = Some(reported.get());
                     }
                 }
-                // That of one of the shards, if there are several.
+                // With several shards, this is the revision of just one of them.
                 let revision = (0, committed.revision.get());
-                let revisions = Some(revision).filter(|_| !self.is_across());
+                let revisions = Some(revision).filter(|_| !self.is_cross_shard());
                 let revisions: BTreeMap<u16, u64> = revisions.into_iter().collect();
                 Outcome::Committed { revisions }
             }
@@ -232,7 +232,7 @@ impl Workload {
     }
 }
 
-/// Returns the outcome of a write, as far as its error tells.
+/// Infers a write's outcome from its error.
 fn outcome_of(error: &WriteError) -> Outcome {
     match error {
         WriteError::Conflict { .. } | WriteError::Refusal { .. } => Outcome::Aborted,

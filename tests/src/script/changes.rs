@@ -1,8 +1,8 @@
 //! The change log in scripts.
 //!
 //! ```text
-//! changes              every change set that is kept: revision, cause, and each key before and after
-//! retain TIME [BYTES]  changes the retention of every shard; without BYTES there is no bound on them
+//! changes              prints each retained change set: revision, cause, old and new values
+//! retain TIME [BYTES]  sets every shard's retention; without BYTES the size is unlimited
 //! ```
 
 use aspen::txn_text::parse_ms;
@@ -60,7 +60,7 @@ fn cause(cause: &Cause) -> String {
             format!("schedule {name}, which calls {function}")
         }
         Cause::Expiry => "the end of leases".into(),
-        Cause::Across { txn } => format!("{txn} across shards"),
+        Cause::CrossShard { txn } => format!("{txn} across shards"),
     }
 }
 

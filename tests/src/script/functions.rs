@@ -1,4 +1,4 @@
-//! Functions as native code, for scripts: the same whatever the component is.
+//! Native stub functions for scripts, identical for every component.
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, Functions, GuestFault};
 use aspen_core::ids::{ComponentHash, Fuel, ProfileId};
@@ -9,8 +9,8 @@ use aspen_core::val::encode_vals;
 use aspen_core::view::{HostError, View};
 use bytes::Bytes;
 
-/// `append` adds an `x` to key `log`; `note` sets key `ran` to the component that ran; `abort` and `fault`
-/// end as they are named. No other function exists.
+/// `append` appends an `x` to key `log`, `note` sets key `ran` to the component that ran, and
+/// `abort` and `fault` do what their names say. There are no other functions.
 pub struct ScriptFunctions;
 
 impl Functions for ScriptFunctions {

@@ -1,6 +1,6 @@
-//! Names: aliases of components on shard 0, their canaries, and calls by name.
+//! Component aliases on shard 0, their canaries, and calls by alias.
 //!
-//! A component is a text; its hash is shown as that text.
+//! In scripts, a component is a string, which is also printed in place of its hash.
 
 use aspen_core::apply::resolve;
 use aspen_core::function::Call;
@@ -17,11 +17,11 @@ use crate::script::world::World;
 
 const SHARD: ShardId = ShardId::new(0);
 
-/// Keys of `share`: each has a tag of its own.
+/// The number of keys that `share` samples, each with a distinct tag.
 const SHARE_KEYS: u32 = 10_000;
 
-/// `upload NAME TEXT`, `point NAME TEXT`, `remove NAME`, `canary NAME TEXT PERCENT` or `canary NAME off`,
-/// `call NAME FUNCTION`.
+/// `upload NAME TEXT`, `point NAME TEXT`, `remove NAME`, `canary NAME TEXT PERCENT` or
+/// `canary NAME off`, `call NAME FUNCTION`.
 pub fn change(world: &mut World, word: &str, rest: &str) -> Vec<String> {
     let (name, rest) = first_word(rest);
     let (text, rest) = first_word(rest);
@@ -52,7 +52,7 @@ pub fn call(component: &str, function: &str) -> Call {
     Call { key, component, function, args, reads: vec![], scope: Default::default() }
 }
 
-/// Every alias with its history, the present component last, and its canary.
+/// Lists every alias with its history (current component last) and canary.
 pub fn names(world: &World) -> Vec<String> {
     let aliases = world.model(SHARD).aliases().expect("the model never fails");
     let print = |(name, alias): &(Name, std::sync::Arc<aspen_core::view::Alias>)| {
@@ -67,7 +67,7 @@ pub fn names(world: &World) -> Vec<String> {
     if lines.is_empty() { vec!["no names".into()] } else { lines }
 }
 
-/// Returns for each text if its component is stored.
+/// Reports whether each of the given components is stored.
 pub fn stored(world: &World, texts: &str) -> Vec<String> {
     let stored = |text: &str| {
         let component = ComponentHash::of(text.as_bytes());
@@ -78,7 +78,7 @@ pub fn stored(world: &World, texts: &str) -> Vec<String> {
     texts.split_whitespace().map(stored).collect()
 }
 
-/// The component that a call of a name means for each key.
+/// Lists the component that an alias resolves to for each key.
 pub fn means(world: &World, words: &str) -> Vec<String> {
     let (name, keys) = first_word(words);
     let meant = |key: &str| format!("{key}: {}", meaning(world, name, key));

@@ -1,4 +1,4 @@
-//! The placement map: changes, refusals, and replicas that arrive where they shall be.
+//! Script commands for the placement map: changes, rejections and completed replica moves.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::script::world::World;
 const FOUND: &str = "found NODES shards NUMBER factor NUMBER";
 const MOVE: &str = "move sN [from nN] to nN";
 
-/// A cluster's map, and the nodes that do not answer.
+/// A cluster's placement map and its unreachable nodes.
 pub struct Cluster {
     map: Placement,
     down: BTreeSet<NodeId>,
@@ -23,7 +23,7 @@ impl Cluster {
         let words: Vec<&str> = words.split_whitespace().collect();
         let [nodes, "shards", shards, "factor", factor] = words[..] else { panic!("{FOUND}") };
         let nodes: u64 = number(nodes, FOUND);
-        // The addresses of messages, of these nodes and of those that join later.
+        // Register display names for the addresses of these nodes and any that join later.
         (1..=99).for_each(|node| world.name(&address(node), &format!("address {node}")));
         let nodes = (1..=nodes).map(|node| (NodeId::new(node), address(node)));
         let map = Placement::initial(nodes, number(shards, FOUND), number(factor, FOUND));
@@ -31,8 +31,8 @@ impl Cluster {
         Ok(Cluster { map, down: BTreeSet::new() })
     }
 
-    /// Does `add-node ADDRESS`, `remove-node nN`, `move sN [from nN] to nN` or `rebalance`. An address is a
-    /// number, or any text that is none.
+    /// Executes `add-node ADDRESS`, `remove-node nN`, `move sN [from nN] to nN` or `rebalance`. A
+    /// number stands for a valid address; any other string is invalid.
     pub fn change(&mut self, word: &str, rest: &str) -> Vec<String> {
         let change = match word {
             "add-node" => {
@@ -56,7 +56,7 @@ impl Cluster {
         }
     }
 
-    /// `down nN`, `up nN`: the node answers no more, or again.
+    /// `down nN`, `up nN`: marks the node as unreachable or reachable.
     pub fn answer(&mut self, word: &str, rest: &str) -> Vec<String> {
         match word {
             "down" => self.down.insert(node(rest)),
@@ -65,8 +65,8 @@ impl Cluster {
         vec![]
     }
 
-    /// `arrive [sN]`: the leader of the shard, or of every shard, has made the replicas what they shall be.
-    /// Then nodes that leave and have no replica left go.
+    /// `arrive [sN]`: completes the pending replica moves of one or all shards, then removes
+    /// departing nodes that have no replicas left.
     pub fn arrive(&mut self, shard: &str) -> Vec<String> {
         for at in 0..self.map.shards.len() {
             let id = ShardId::new(u16::try_from(at).expect("shards are numbered by u16"));

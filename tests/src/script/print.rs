@@ -5,7 +5,7 @@ use aspen_core::protocol::Outcome;
 use aspen_core::transaction::Transact;
 use aspen_core::two_phase::{Branch, Decision, Vote};
 
-/// A line for an outcome of any command, or several of a conflict.
+/// Formats an outcome as one line, or several lines for a conflict.
 pub fn print(outcome: &Outcome) -> Vec<String> {
     let line = match outcome {
         Outcome::SessionOpened { session } => format!("session {}", session.get()),
@@ -52,7 +52,7 @@ pub fn print_decision(decision: &Decision) -> String {
     format!("decided: commit {branch} at {time} ms, with prepares of {}", counts.join(", "))
 }
 
-/// The end of a transaction across shards, as its client is told.
+/// Formats the result of a cross-shard transaction as the client sees it.
 pub fn print_answer(transact: &Transact, outcome: &Outcome) -> Vec<String> {
     match outcome {
         Outcome::Committed { succeeded, results, .. } => {

@@ -1,4 +1,4 @@
-//! Schedules of shard 0: calls of `native` that the shard makes by itself, by entry time.
+//! Schedules on shard 0, which call `native` automatically based on entry time.
 
 use aspen::txn_print::print_ms;
 use aspen::txn_text::parse_ms;

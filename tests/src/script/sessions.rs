@@ -1,4 +1,4 @@
-//! Sessions: opened, used with numbers of the script's own, and what is kept of them.
+//! Script commands to open sessions, send explicitly numbered requests and list stored outcomes.
 
 use aspen::txn_print::print_outcome;
 use aspen::txn_text::parse;
@@ -12,10 +12,10 @@ use crate::script::world::World;
 
 const SEND: &str = "send SESSION NUMBER [ack NUMBER], behind statements";
 
-/// Of more outcomes than these only the first and the last are shown.
+/// Above this many outcomes, only the first and last are shown.
 const NUMBERS_SHOWN_MAX: usize = 6;
 
-/// Lets entries from here on come from another caller: `local`, or a text whose first letter counts.
+/// Sets the caller of subsequent entries: `local`, or a name identified by its first letter.
 pub fn caller(world: &mut World, name: &str) -> Vec<String> {
     world.caller = match name.bytes().next() {
         Some(first) if name != "local" => Caller::new([first; 32]),
@@ -26,7 +26,7 @@ pub fn caller(world: &mut World, name: &str) -> Vec<String> {
     vec![]
 }
 
-/// Opens a session on shard 0, or many.
+/// Opens one or more sessions on shard 0.
 pub fn open(world: &mut World, count: &str) -> Vec<String> {
     let count: usize = if count.is_empty() { 1 } else { number(count, "open [COUNT]") };
     let open = |_| world.entry(ShardId::new(0), None, Command::OpenSession);
@@ -38,8 +38,8 @@ pub fn open(world: &mut World, count: &str) -> Vec<String> {
     }
 }
 
-/// Sends statements as one transaction under a request id of the script's own. `send 1 3..9` sends it under
-/// every number, and prints the last outcome.
+/// Sends statements as one transaction with an explicit request id. `send 1 3..9` sends it once per
+/// sequence number and prints the last outcome.
 pub fn send(world: &mut World, words: &str, statements: &str) -> Vec<String> {
     let transact = match parse(statements) {
         Ok(transact) => transact,

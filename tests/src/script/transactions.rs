@@ -1,4 +1,4 @@
-//! Transactions on one shard: those of a block's statements, and looking at keys and leases.
+//! Script commands to run single-shard transactions and inspect keys and leases.
 
 use aspen::txn_print::{print_outcome, print_record, word_of};
 use aspen::txn_text::parse;
@@ -18,7 +18,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Does the statements as one transaction; without any, nothing.
+    /// Executes the statements, if any, as one transaction.
     pub fn run(&mut self, world: &mut World, statements: &str) -> Vec<String> {
         if statements.is_empty() {
             return vec![];

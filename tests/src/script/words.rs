@@ -1,4 +1,4 @@
-//! The words of a script's lines: what a line says before any area reads it.
+//! Parsing helpers for script lines.
 
 /// The first word of a line, and the rest.
 pub fn first_word(line: &str) -> (&str, &str) {
@@ -23,12 +23,12 @@ pub fn filled(statement: &str) -> String {
     statement.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }
 
-/// A number, as `usage` wants it.
+/// Parses a number, showing `usage` on failure.
 pub fn number<N: std::str::FromStr>(word: &str, usage: &str) -> N {
     word.parse().unwrap_or_else(|_| panic!("{word:?} is no number: {usage}"))
 }
 
-/// A number behind a letter: 3 of `s3`.
+/// Parses a number with a letter prefix, such as the 3 in `s3`.
 pub fn numbered<N: std::str::FromStr>(word: &str, letter: char, usage: &str) -> N {
     let digits = word.strip_prefix(letter);
     number(digits.unwrap_or_else(|| panic!("{word:?} has no {letter}: {usage}")), usage)

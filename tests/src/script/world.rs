@@ -1,7 +1,7 @@
-//! The shards of a script: models, one clock, and the texts that stand for what is long.
+//! A script's environment: shard models, a clock, and short names for long values.
 //!
-//! A script writes `s1/a` for a key of shard 1; the key itself has a tag that lives there. Output is
-//! translated back, and so are hashes, addresses and the ids of transactions: a script shows none of them.
+//! A script writes `s1/a` for a key on shard 1; the real key has a tag that maps to that shard.
+//! Keys, hashes, addresses and transaction ids in the output are translated back to short names.
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::script::functions::ScriptFunctions;
 
-/// First stamp of a script, in milliseconds.
+/// A script's initial timestamp, in milliseconds.
 const CLOCK_START_MS: u64 = 1_000;
 
 /// The shards, each with session 1 open.
@@ -24,7 +24,7 @@ pub struct World {
     pub caller: Caller,
     /// By shard, the last number that session 1 used.
     sequences: Vec<u64>,
-    /// Texts of the output, each with the text that stands for it in a script.
+    /// Output strings and the short names that replace them.
     names: Vec<(String, String)>,
 }
 
@@ -96,7 +96,8 @@ impl World {
         RequestId { session: SessionId::new(1), sequence: *sequence, acknowledged: 0 }
     }
 
-    /// Returns the shard of the first key or lease that a transaction names; shard 0 if it names none.
+    /// Returns the shard of the first key or lease that a transaction names; shard 0 if it names
+    /// none.
     pub fn shard_of(&self, transact: &Transact) -> ShardId {
         let router = self.router();
         let mut operations = transact.operations().filter_map(|operation| operation.shard(&router));
@@ -104,12 +105,12 @@ impl World {
         operations.next().or_else(read).unwrap_or(ShardId::new(0))
     }
 
-    /// Lets `name` stand for `text` in all output.
+    /// Replaces `text` with `name` in all output.
     pub fn name(&mut self, text: &str, name: &str) {
         self.names.push((text.to_string(), name.to_string()));
     }
 
-    /// A statement with real keys for those such as `s1/a`.
+    /// Expands short keys such as `s1/a` in a statement.
     pub fn with_keys(&self, statement: &str) -> String {
         let real = |word: &str| {
             let stands_for = self
@@ -124,7 +125,7 @@ impl World {
         statement.split(' ').map(real).collect::<Vec<_>>().join(" ")
     }
 
-    /// A line of output with the texts of scripts.
+    /// Substitutes short names in a line of output.
     pub fn shown(&self, line: &str) -> String {
         let replace = |line: String, (text, name): &(String, String)| line.replace(text, name);
         self.names.iter().fold(line.to_string(), replace)

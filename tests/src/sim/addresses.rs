@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use aspen_net::{PeerAddr, PeerId};
 
-/// Keys of clients that the nodes admit.
+/// The number of client keys that the nodes accept.
 pub const CLIENTS: u8 = 45;
 
 /// Returns the address of a machine's node.
@@ -18,7 +18,8 @@ pub fn client_key(number: u8) -> PeerId {
     client_address(number).id
 }
 
-/// Returns the address of a client. Those above [`CLIENTS`] share the first key, as processes share a ticket.
+/// Returns the address of a client. Those above [`CLIENTS`] share the first key, as processes share
+/// a ticket.
 pub fn client_address(number: u8) -> PeerAddr {
     let addr = SocketAddr::from(([10, 0, 1, number], 4000)).into();
     let key = if number > CLIENTS { 1 } else { number };

@@ -1,4 +1,4 @@
-//! Starts the product's node on a simulated machine, each time that the machine starts.
+//! Starts a production node whenever a simulated machine boots.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,9 +23,9 @@ use super::transport::{SimTransport, socket_of};
 #[derive(Clone)]
 pub struct Boot {
     pub number: u8,
-    /// The identity of the machine's node; none yet if the machine waits to join.
+    /// The node's identity, or `None` if the machine is waiting to join.
     pub seat: Arc<Mutex<Option<Identity>>>,
-    pub founders: Vec<(NodeId, PeerAddr)>,
+    pub initial_members: Vec<(NodeId, PeerAddr)>,
     pub states: PathBuf,
     pub disk: SimDisk,
     pub clock: Clock,
@@ -62,8 +62,8 @@ impl Boot {
             ..aspen_functions::Options::default()
         };
         let functions = Arc::new(WasmFunctions::new(options).expect("the engine starts"));
-        functions.planted().leak_clock(self.leaks_clock.load(Ordering::Relaxed));
-        functions.planted().make_newer(self.is_newer.load(Ordering::Relaxed));
+        functions.injected().leak_clock(self.leaks_clock.load(Ordering::Relaxed));
+        functions.injected().make_newer(self.is_newer.load(Ordering::Relaxed));
         let [file, journal] = self.disk.attach();
         let log = Log::with_backend(file, journal, identity.store()).map_err(text)?;
         let (states, clock) = (self.states.clone(), self.clock.clone());
@@ -74,31 +74,31 @@ impl Boot {
         let placed = node.map().placement.address(id).and_then(|placed| placed.parse().ok());
         let before = placed.or(joined_at).filter(|before| *before != address);
         if let Some(before) = before
-            && aspen_node::is_running(&before, &*self.stranger(&address).await).await
+            && aspen_node::is_running(&before, &*self.outsider(&address).await).await
         {
             node.stop().await;
-            return Err("its folder is a copy".into());
+            return Err("its directory is a copy".into());
         }
         transport.serve(Arc::new(NodeHandler(node.clone())));
-        // The copy of another machine's node is no part of the cluster that is watched.
+        // A copy of another machine's node is not part of the monitored cluster.
         if address.id == node_address(self.number).id {
             self.running.started(self.number, node.clone(), log);
         }
         self.trace.event(format_args!("  n{} runs as {id}", self.number));
-        if self.founders[0].0 == id {
-            // A failing disk, or power, may end it; the next start does it again.
-            if let Err(error) = node.initialize(&self.founders).await {
+        if self.initial_members[0].0 == id {
+            // A disk or power failure may interrupt this; it is retried on the next boot.
+            if let Err(error) = node.initialize(&self.initial_members).await {
                 self.trace.event(format_args!("  n{}: {error}", self.number));
             }
         }
-        while before.is_some() && !node.tell_address(&[]).await {
+        while before.is_some() && !node.announce_address(&[]).await {
             madsim::time::sleep(Duration::from_secs(1)).await;
         }
         Ok(())
     }
 
-    /// Returns a socket beside `own`, with a key that nobody knows.
-    async fn stranger(&self, own: &PeerAddr) -> Arc<SimTransport> {
+    /// Returns a second socket on the same machine as `own`, with an unknown key.
+    async fn outsider(&self, own: &PeerAddr) -> Arc<SimTransport> {
         let addr = SocketAddr::new(socket_of(own).ip(), 1).into();
         let address = PeerAddr { id: PeerId::from_bytes([0x80; 32]), addr };
         let bound = SimTransport::bind(address, self.network.clone(), self.trace.clone()).await;

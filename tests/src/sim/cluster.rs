@@ -1,9 +1,9 @@
-//! Simulated machines, each running the product's node, and machines for clients.
+//! Simulated machines for nodes and clients.
 //!
-//! Promises what a machine room does: a machine stops in the middle of anything, starts again with
-//! what its disk kept, and messages are late or lost. A node that refuses to start has halted: that
-//! is noted with its reason, and is no failure of the run. While the cluster runs it is watched: see
-//! `invariants.rs`.
+//! As in a real data center, a machine can stop at any point and restart with whatever its disk
+//! retained, and messages can be delayed or lost. A node that refuses to start is recorded as
+//! halted, with the reason; this does not fail the run. Invariants are checked throughout (see
+//! `invariants.rs`).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,32 +36,32 @@ use super::transport::{SimTransport, socket_of};
 
 const CLUSTER: u128 = 0xa59e;
 
-/// The pause between two looks at the replicas: several looks between two elections.
+/// The replica polling interval, short enough for several polls between elections.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// The step in which clocks run fast or slow, and the most milliseconds that they gain or lose in a step: 2%.
+/// The interval at which clocks drift, and the maximum drift per interval in milliseconds (2%).
 pub const DRIFT_STEP: Duration = Duration::from_millis(100);
 pub const DRIFT_MS_MAX: i64 = 2;
 
-/// The time that replicas may take to become equal once nobody writes: an election and a snapshot, of which
-/// several pieces' answers may get lost, each noticed after 10 s (`SNAPSHOT_CHUNK_WAIT`).
+/// Timeout for replicas to converge after writes stop. Allows for an election and a snapshot
+/// transfer with several lost responses, each detected after 10 s (`SNAPSHOT_CHUNK_WAIT`).
 pub const CONVERGE_WAIT: Duration = Duration::from_secs(120);
 
-/// The time that a node may take to stop.
+/// Timeout for a node to shut down.
 const STOP_WAIT: Duration = Duration::from_secs(20);
 
-/// The time that a node may take to end while others are in trouble.
+/// Timeout for a node to shut down while faults affect other nodes.
 const END_WAIT: Duration = Duration::from_secs(3);
 
-/// The time for which a power failure waits for the operations of a disk that it is to interrupt.
+/// How long a power failure waits for the disk operation that it should interrupt.
 const CUT_WAIT: Duration = Duration::from_millis(300);
 
-/// The cluster, seen from outside of it. Machines are named by number, from 1 on.
+/// An external handle to the cluster. Machines are numbered from 1.
 pub struct SimCluster {
-    /// The number of nodes that founded the cluster; one machine more waits.
-    pub founders: u8,
+    /// The number of nodes that bootstrapped the cluster. One additional machine is a spare.
+    pub initial_members: u8,
     pub shards: u16,
-    /// The network beyond madsim's.
+    /// Network faults that madsim does not provide.
     pub network: Network,
     machines: BTreeMap<u8, Machine>,
     running: RunningNodes,
@@ -89,29 +89,29 @@ struct Machine {
 }
 
 impl SimCluster {
-    /// Starts the nodes with empty disks, their states in files under `states`; what they synced
-    /// is kept under `synced`.
+    /// Starts the nodes with empty disks. State files go under `states`, and their synced copies
+    /// under `synced`.
     pub fn start(plan: &Plan, states: &Path, synced: &Path, trace: &Trace) -> SimCluster {
         sim_files::keep_synced(states, synced);
         let (running, network) = (RunningNodes::default(), Network::new(plan.duplicates));
         let numbers = 1..=plan.nodes;
-        let founder = |number| (NodeId::new(u64::from(number)), node_address(number));
-        let founders: Vec<_> = numbers.map(founder).collect();
+        let bootstrap_node = |number| (NodeId::new(u64::from(number)), node_address(number));
+        let initial_members: Vec<_> = numbers.map(bootstrap_node).collect();
         let (mut machines, mut drifts) = (BTreeMap::new(), vec![]);
         for number in 1..=plan.nodes + 1 {
             let address = node_address(number);
             let mut identity =
                 Identity::new(CLUSTER, NodeId::new(number.into()), plan.shards, address);
-            identity.peers = founders.iter().map(|(_, address)| *address).collect();
+            identity.peers = initial_members.iter().map(|(_, address)| *address).collect();
             identity.clients = (1..=CLIENTS).map(|number| client_address(number).id).collect();
             if plan.scenario == Some(Scenario::Shapes) {
                 identity.factor = plan.nodes;
             }
-            let is_founder = number <= plan.nodes;
+            let is_bootstrap_node = number <= plan.nodes;
             let boot = Boot {
                 number,
-                seat: Arc::new(Mutex::new(is_founder.then_some(identity))),
-                founders: founders.clone(),
+                seat: Arc::new(Mutex::new(is_bootstrap_node.then_some(identity))),
+                initial_members: initial_members.clone(),
                 states: states.join(format!("n{number}")),
                 disk: SimDisk::new(plan.disk_bytes()),
                 clock: Clock::system(),
@@ -135,7 +135,7 @@ impl SimCluster {
             let machine = simulator.create_node().name(format!("n{number}"));
             let machine = machine.ip(socket_of(&address).ip());
             let handle = machine.init(move || boot.clone().run()).build();
-            let is_up = AtomicBool::new(is_founder);
+            let is_up = AtomicBool::new(is_bootstrap_node);
             let drift = Drift::default();
             drifts.push((clock.clone(), drift.clone()));
             let machine =
@@ -145,12 +145,22 @@ impl SimCluster {
         let watch = Arc::new(Mutex::new(Watch::new(trace.clone())));
         let looks = look_on(running.clone(), watch.clone(), trace.clone());
         let (looker, drifter) = (madsim::task::spawn(looks), madsim::task::spawn(drift(drifts)));
-        let (founders, shards) = (plan.nodes, plan.shards);
+        let (initial_members, shards) = (plan.nodes, plan.shards);
         let trace = trace.clone();
-        SimCluster { founders, shards, network, machines, running, trace, watch, looker, drifter }
+        SimCluster {
+            initial_members,
+            shards,
+            network,
+            machines,
+            running,
+            trace,
+            watch,
+            looker,
+            drifter,
+        }
     }
 
-    /// Runs `work` with a client of its own on a machine of its own.
+    /// Runs `work` with a new client on a dedicated machine.
     pub fn run_client<W, F>(&self, number: u8, options: Options, work: W) -> JoinHandle<F::Output>
     where
         W: FnOnce(Client) -> F + Send + 'static,
@@ -161,7 +171,7 @@ impl SimCluster {
         let handle = Handle::current();
         let machine =
             handle.create_node().name(format!("c{number}")).ip(socket_of(&address).ip()).build();
-        let nodes: Vec<_> = (1..=self.founders).map(node_address).collect();
+        let nodes: Vec<_> = (1..=self.initial_members).map(node_address).collect();
         let (network, trace) = (self.network.clone(), self.trace.clone());
         machine.spawn(async move {
             let transport = SimTransport::bind(address, network, trace).await;
@@ -187,7 +197,7 @@ impl SimCluster {
         self.seated().into_iter().filter(is_up).collect()
     }
 
-    /// Returns the machine that leads `shard`, as the newest term says; none if nobody leads.
+    /// Returns the machine that leads `shard` in the highest term, if any.
     pub fn leader(&self, shard: ShardId) -> Option<u8> {
         let status = self.running.status().into_iter().map(|(_, status)| status);
         let of_shard = status.filter(|status| status.shard == shard);
@@ -197,7 +207,7 @@ impl SimCluster {
         running.nodes.iter().find(leads).map(|(number, _)| *number)
     }
 
-    /// Returns true if every shard has committed: before, the founder's log may be the only one.
+    /// Returns true once every shard commits. Before, only the bootstrap node may have a log.
     pub fn is_founded(&self) -> bool {
         let all = self.running.status();
         let has_committed = |shard: u16| {
@@ -217,7 +227,7 @@ impl SimCluster {
         self.take_down(number).await;
     }
 
-    /// Ends a node in good order, if it can: without a majority it may take too long.
+    /// Tries to shut down a node gracefully, which may time out without a quorum.
     pub async fn end(&self, number: u8) -> bool {
         let node = self.running.lock().nodes.get(&number).cloned();
         let is_ended = match node {
@@ -228,7 +238,7 @@ impl SimCluster {
         is_ended
     }
 
-    /// The power of a machine fails after `operations` more of its log's disk. Waits for it.
+    /// Cuts a machine's power after `operations` more log disk operations, and waits for it.
     pub async fn fail_power(&self, number: u8, operations: u32) {
         let Machine { handle, states, disk, .. } = &self.machines[&number];
         disk.fail_power(handle.id(), operations, CUT_WAIT).await;
@@ -244,7 +254,7 @@ impl SimCluster {
         ));
     }
 
-    /// Ends a node's tasks; returns when they have closed their files, which others may change then.
+    /// Kills a node's tasks and waits until their files are closed and safe to modify.
     async fn take_down(&self, number: u8) {
         let machine = &self.machines[&number];
         machine.is_up.store(false, Ordering::Relaxed);
@@ -254,7 +264,7 @@ impl SimCluster {
         running.halted.remove(&number);
         drop(running);
         drop((node, log));
-        // A killed task is dropped when its turn comes.
+        // A killed task is dropped when it is next scheduled.
         sleep(Duration::from_millis(1)).await;
     }
 
@@ -267,7 +277,7 @@ impl SimCluster {
         Handle::current().restart(machine.handle.id());
     }
 
-    /// Lets a machine do nothing, and go on.
+    /// Pauses or resumes a machine.
     pub fn pause(&self, number: u8, is_paused: bool) {
         let machine = self.machines[&number].handle.id();
         match is_paused {
@@ -276,7 +286,7 @@ impl SimCluster {
         }
     }
 
-    /// Cuts or mends the way of messages from one machine to another.
+    /// Cuts or restores the link from one machine to another.
     pub fn cut(&self, from: u8, to: u8, is_cut: bool) {
         let (from, to) = (self.machines[&from].handle.id(), self.machines[&to].handle.id());
         match is_cut {
@@ -285,48 +295,48 @@ impl SimCluster {
         }
     }
 
-    /// Lets messages from one machine to another take this much longer.
+    /// Adds latency to messages from one machine to another.
     pub fn slow_link(&self, from: u8, to: u8, delay: Duration) {
         let ip = |number| socket_of(&node_address(number)).ip();
         self.network.slow_down(ip(from), ip(to), delay);
     }
 
-    /// Sets how far a machine's clock is ahead of true time, and how much it gains in [`DRIFT_STEP`].
+    /// Sets how far a machine's clock is ahead of true time, and its gain per [`DRIFT_STEP`].
     pub fn set_clock(&self, number: u8, ahead_ms: i64, gains_ms: i64) {
         let Machine { clock, drift, .. } = &self.machines[&number];
         clock.set_ahead(ahead_ms);
         drift.store(gains_ms, Ordering::Relaxed);
     }
 
-    /// Lets each commit on this machine's disk take this long from now on.
+    /// Sets the commit latency of a machine's disk.
     pub fn slow_disk(&self, number: u8, commit: Duration) {
         if let Some(log) = self.running.lock().logs.get(&number) {
             log.slow_down(commit);
         }
     }
 
-    /// Gives the disk of a machine's log a trouble, or takes it away.
+    /// Sets or clears a fault on a machine's log disk.
     pub fn trouble(&self, number: u8, trouble: Option<Trouble>) {
         self.machines[&number].disk.trouble(trouble);
     }
 
-    /// Changes bits of the log of a machine that is down.
+    /// Flips bits in a stopped machine's log.
     pub fn rot_log(&self, number: u8, sectors: u32) {
         self.machines[&number].disk.rot(sectors);
     }
 
-    /// The folder with the states of a machine.
+    /// The directory with the states of a machine.
     pub fn states(&self, number: u8) -> &Path {
         &self.machines[&number].states
     }
 
-    /// From its next start on, the results of a machine's functions depend on its clock, or do not.
+    /// Sets whether a machine's clock leaks into function results after its next restart.
     pub fn leak_clock(&self, number: u8, leaks: bool) {
         self.machines[&number].leaks_clock.store(leaks, Ordering::Relaxed);
         self.running.lock().diverging = if leaks { self.node_id(number) } else { None };
     }
 
-    /// Lets a machine start a newer program from its next start on, or the older one again.
+    /// Selects the newer or older binary for a machine's next restart.
     pub fn make_newer(&self, number: u8, is_newer: bool) {
         self.machines[&number].is_newer.store(is_newer, Ordering::Relaxed);
     }
@@ -338,8 +348,7 @@ impl SimCluster {
         status.map(|(_, status)| status).collect()
     }
 
-    /// Returns the point at which the diverging replica parted from the others: the last entry at which
-    /// they were seen equal, and the first at which they were seen different.
+    /// Returns the last entry seen to match the other replicas, and the first seen to differ.
     pub fn parted(
         &self,
         shard: ShardId,
@@ -352,7 +361,7 @@ impl SimCluster {
         lock(&self.machines[&number].seat).as_ref().map(|identity| identity.node)
     }
 
-    /// Gives machine `number`, which must be down or unused, new disks and the seat of a new node.
+    /// Gives machine `number`, which must be down or unused, empty disks and a new node identity.
     pub fn seat(&self, number: u8, node: NodeId, peers: Vec<PeerAddr>) {
         let machine = &self.machines[&number];
         let mut identity = Identity::new(CLUSTER, node, self.shards, node_address(number));
@@ -360,23 +369,23 @@ impl SimCluster {
         identity.clients = (1..=CLIENTS).map(|number| client_address(number).id).collect();
         machine.disk.replace();
         if machine.states.exists() {
-            fs::remove_dir_all(&machine.states).expect("the folder can be deleted");
+            fs::remove_dir_all(&machine.states).expect("the directory can be deleted");
         }
         sim_files::lose_all(&machine.states).expect("the copies can be deleted");
         lock(&self.watch).forget_terms(node);
         *lock(&machine.seat) = Some(identity);
     }
 
-    /// Takes the node away from a machine that is down.
+    /// Removes the node from a stopped machine.
     pub fn unseat(&self, number: u8) {
         *lock(&self.machines[&number].seat) = None;
     }
 
-    /// Gives machine `to` a copy of the folder of machine `from`, which is down: key, log and states.
-    pub fn copy_folder(&self, from: u8, to: u8) {
+    /// Copies the key, log and states of the stopped machine `from` to machine `to`.
+    pub fn copy_directory(&self, from: u8, to: u8) {
         let (original, copy) = (&self.machines[&from], &self.machines[&to]);
         copy.disk.copy_from(&original.disk);
-        sim_files::copy_folder(&original.states, &copy.states).expect("files can be copied");
+        sim_files::copy_directory(&original.states, &copy.states).expect("files can be copied");
         *lock(&copy.seat) = lock(&original.seat).clone();
         self.set_port(to, socket_of(&node_address(to)).port());
     }
@@ -390,7 +399,7 @@ impl SimCluster {
         aspen_node::RecoverySource::new(identity, log.expect("the log opens"), states.clone())
     }
 
-    /// Lets a machine's node listen at `port` from its next start on, and returns the address.
+    /// Sets the port that a node listens on after its next restart, and returns the address.
     pub fn set_port(&self, number: u8, port: u16) -> PeerAddr {
         let mut socket = socket_of(&node_address(number));
         socket.set_port(port);
@@ -406,7 +415,7 @@ impl SimCluster {
         maps.max_by_key(|map| map.epoch).unwrap_or_default()
     }
 
-    /// Waits until every node has applied the same entries; all must have computed the same.
+    /// Waits until every node has applied the same entries, and checks that their results match.
     pub async fn converge(&self) {
         let equal = async {
             loop {
@@ -426,12 +435,13 @@ impl SimCluster {
         for (id, status) in equal {
             let ReplicaStatus { shard, applied, snapshot, revision, digest, keys, .. } = status;
             self.trace.event(format_args!(
-                "{id} {shard} {applied} {revision} {keys} keys, snapshot {snapshot}, digest {digest}"
+                "{id} {shard} {applied} {revision} {keys} keys, snapshot {snapshot}, digest \
+                 {digest}"
             ));
         }
     }
 
-    /// Returns the nodes that run.
+    /// Returns the running nodes.
     pub fn nodes(&self) -> Vec<Arc<ShardedRaftNode>> {
         self.running.lock().nodes.values().cloned().collect()
     }
@@ -448,7 +458,7 @@ impl SimCluster {
             self.running.lock().logs.remove(&number);
             Handle::current().kill(self.machines[&number].handle.id());
         }
-        // The tasks of a killed machine end, and close their files, at their next turn.
+        // A killed machine's tasks exit and close their files when they are next scheduled.
         sleep(LOOK_EVERY).await;
         self.trace.event("all nodes are stopped");
     }
@@ -465,7 +475,7 @@ fn is_equal(status: &[(NodeId, ReplicaStatus)]) -> bool {
     })
 }
 
-/// Lets clocks run fast or slow until it is aborted.
+/// Applies clock drift until aborted.
 async fn drift(clocks: Vec<(Clock, Drift)>) {
     loop {
         sleep(DRIFT_STEP).await;
@@ -475,7 +485,7 @@ async fn drift(clocks: Vec<(Clock, Drift)>) {
     }
 }
 
-/// Looks at the replicas until it is aborted.
+/// Polls the replicas until aborted.
 async fn look_on(running: RunningNodes, watch: Arc<Mutex<Watch>>, trace: Trace) {
     for look in 0u64.. {
         let known = running.lock().diverging;

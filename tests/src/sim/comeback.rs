@@ -1,16 +1,17 @@
-//! A replica moves away and comes back empty, while another member has heard of neither move.
+//! A replica moves away and returns empty, while another member misses both moves.
 //!
 //! ```text
-//! members      lags is cut off   gone moves away    gone comes back, sees lags only   leader pauses
-//! leader       writes            writes             writes                            -
-//! gone         writes            -                  empty                             empty
-//! lags         -                 -                  - (thinks: leader, gone, lags)    stands for election
-//! new                            writes             writes                            writes
+//! member   lags is cut off   gone moves away   gone returns, sees only lags    leader pauses
+//! leader   writes            writes            writes                          -
+//! gone     writes            -                 empty                           empty
+//! lags     -                 -                 - (voters: leader, gone, lags)  campaigns
+//! new                        writes            writes                          writes
 //! ```
 //!
-//! To the member that lags, itself and the empty replica are a majority, and neither has what was written
-//! meanwhile. The empty replica must grant no vote: its node promised those entries to others once. Promises
-//! that the moves are done and the replica is open when the vote is asked for.
+//! The lagging member believes that it forms a quorum with the empty replica, yet neither has the
+//! recent writes. The empty replica must not grant its vote, because its node once acknowledged
+//! those entries. Guarantees that both moves are complete and the replica is open when the vote is
+//! requested.
 
 use std::time::Duration;
 
@@ -22,13 +23,13 @@ use super::cluster::SimCluster;
 use super::invariants::liveness;
 use super::trace::Trace;
 
-/// The time that a move, or an election, may take.
+/// Timeout for a move or an election.
 const STEP_WAIT: Duration = Duration::from_secs(30);
 
-/// The time in which the member that lags asks for votes, before the leader pauses and while it does.
+/// How long the lagging member campaigns, both before and during the leader's pause.
 const VOTE_WAIT: Duration = Duration::from_secs(4);
 
-/// Machines in their parts, by number.
+/// The machine number for each role.
 struct Cast {
     shard: ShardId,
     leader: u8,
@@ -37,7 +38,7 @@ struct Cast {
     new: u8,
 }
 
-/// Tells the story once.
+/// Runs the scenario once.
 pub async fn come_back_empty(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let cast = timeout(STEP_WAIT, cast(cluster)).await.expect("a shard has a leader");
     let Cast { shard, leader, gone, lags, new } = cast;
@@ -69,8 +70,8 @@ pub async fn come_back_empty(cluster: &SimCluster, client: &Client, trace: &Trac
     apart(lags, &all, false);
 }
 
-/// Chooses a shard with a leader, without a replica on the leader of the system group: that node must
-/// tell the others of the moves.
+/// Chooses a shard that has a leader and no replica on the system group's leader, which must notify
+/// the other nodes of the moves.
 async fn cast(cluster: &SimCluster) -> Cast {
     loop {
         let map = cluster.map();
@@ -112,7 +113,7 @@ async fn begin_move(cluster: &SimCluster, client: &Client, shard: ShardId, from:
     let node = |number: u8| -> NodeId { cluster.node_id(number).expect("the machine has a node") };
     let (from, to) = (node(from), node(to));
     let begun = Instant::now();
-    // Refused while another change of the map is under way.
+    // The move is rejected while another placement change is in progress.
     while let Err(error) = client.move_replica(shard, Some(from), to).await {
         assert!(begun.elapsed() < STEP_WAIT, "the move does not begin: {error}");
         sleep(Duration::from_millis(100)).await;

@@ -1,10 +1,11 @@
-//! The disk under a simulated node's log and journal. It outlives the node and loses all writes that were not synced.
+//! The disk under a simulated node's log and journal. It outlives the node and loses all writes
+//! that were not synced.
 //!
-//! Promises what a real disk does and no more: what a sync covered stays; of the rest, at a power
-//! failure, each sector of 512 bytes is kept or lost by chance, so writes are lost, torn and
-//! reordered. The power fails in the middle of the node's own work, after a number of operations;
-//! from that moment on the node cannot speak to anybody. A disk has room for so many bytes; it can be
-//! full, fail to write, and rot while nobody uses it. How long it takes is the log's matter (`Log::slow_down`).
+//! Guarantees only what a real disk does: synced data survives. On power failure, each unsynced
+//! 512-byte sector is randomly kept or lost, so writes can be lost, torn or reordered. Power fails
+//! after a given number of operations, and the node can no longer communicate from that point. A
+//! disk has a fixed capacity; it can fill up, fail writes, and suffer bit rot while detached. The
+//! log simulates latency (`Log::slow_down`).
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,15 +17,15 @@ use madsim::time::timeout;
 use rand::RngExt;
 use tokio::sync::Notify;
 
-/// The unit that a disk writes whole or not at all.
+/// The unit of atomic disk writes.
 const SECTOR_BYTES: usize = 512;
 
-/// A disk. A clone is another handle.
+/// A simulated disk. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     image: Arc<Mutex<Image>>,
     power_lost: Arc<Notify>,
-    /// The bytes that it has room for.
+    /// The capacity in bytes.
     capacity: usize,
 }
 
@@ -38,20 +39,20 @@ struct File {
 
 #[derive(Debug, Default)]
 struct Image {
-    /// The log and its journal. A sync of one leaves the other as it is.
+    /// The log and its journal. Syncing one does not affect the other.
     files: [File; 2],
-    /// Counts power failures: a node that was started before the last one gets nothing any more.
+    /// The number of power failures. A node started before the latest one loses access to the disk.
     failures: u64,
     cut: Option<Cut>,
     trouble: Option<Trouble>,
 }
 
-/// The trouble of a live disk.
+/// A fault in a running disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// It has no room.
+    /// The disk is out of space.
     Full,
-    /// It cannot write.
+    /// Writes fail.
     Broken,
 }
 
@@ -76,7 +77,7 @@ struct Cut {
     machine: NodeId,
 }
 
-/// A file as one start of a node sees it.
+/// A file handle that is valid for one run of a node.
 #[derive(Debug)]
 pub struct Attachment {
     disk: SimDisk,
@@ -85,19 +86,19 @@ pub struct Attachment {
 }
 
 impl SimDisk {
-    /// An empty disk with room for `capacity` bytes.
+    /// Creates an empty disk of `capacity` bytes.
     pub fn new(capacity: usize) -> SimDisk {
         SimDisk { image: Arc::default(), power_lost: Arc::default(), capacity }
     }
 
-    /// Gives the files of the log and of the journal to a node that starts.
+    /// Returns the log and journal files for a starting node.
     pub fn attach(&self) -> [Attachment; 2] {
         let failures = self.image().failures;
         [0, 1].map(|file| Attachment { disk: self.clone(), file, failures })
     }
 
-    /// Lets the power of `machine` fail after this many more operations, at the latest after
-    /// `patience`, and waits for it.
+    /// Cuts power to `machine` after `operations` more operations or after `patience`, whichever
+    /// comes first, and waits for the failure.
     pub async fn fail_power(&self, machine: NodeId, operations: u32, patience: Duration) {
         self.image().cut = Some(Cut { operations_left: operations, machine });
         if timeout(patience, self.power_lost.notified()).await.is_err() {
@@ -105,7 +106,7 @@ impl SimDisk {
         }
     }
 
-    /// The node that uses the disk gets nothing any more: it was killed.
+    /// Revokes a killed node's access to the disk.
     pub fn detach(&self) {
         let mut image = self.image();
         image.failures += 1;
@@ -113,12 +114,12 @@ impl SimDisk {
         image.trouble = None;
     }
 
-    /// Gives the disk a trouble, or takes it away.
+    /// Sets or clears a disk fault.
     pub fn trouble(&self, trouble: Option<Trouble>) {
         self.image().trouble = trouble;
     }
 
-    /// Changes one bit in each of some sectors of each file; nobody may use the disk.
+    /// Flips one bit in each of several sectors per file. The disk must not be in use.
     pub fn rot(&self, sectors: u32) {
         for file in self.image().files.iter_mut().filter(|file| !file.durable.is_empty()) {
             for _ in 0..sectors {
@@ -129,27 +130,28 @@ impl SimDisk {
         }
     }
 
-    /// A new disk in place of the old one.
+    /// Replaces the disk with an empty one.
     pub fn replace(&self) {
         let mut image = self.image();
         *image = Image { failures: image.failures + 1, ..Image::default() };
     }
 
-    /// Takes the bytes that a reader sees of another disk; nobody may use this one.
+    /// Copies the visible contents of another disk. This disk must not be in use.
     pub fn copy_from(&self, other: &SimDisk) {
         for (file, of_other) in self.image().files.iter_mut().zip(&other.image().files) {
             (file.durable, file.view) = (of_other.view.clone(), of_other.view.clone());
         }
     }
 
-    /// Returns another disk with the bytes that a reader sees of this one.
+    /// Returns a new disk with the same visible contents.
     pub fn duplicate(&self) -> SimDisk {
         let copy = SimDisk::new(self.capacity);
         copy.copy_from(self);
         copy
     }
 
-    /// Sets the durable bytes to those that are left after the failure; returns the sectors kept and lost.
+    /// Sets the durable bytes to those that are left after the failure; returns the sectors kept
+    /// and lost.
     pub fn settle(&self) -> (u32, u32) {
         let [log, journal] = self.image().files.each_mut().map(File::settle);
         (log.0 + journal.0, log.1 + journal.1)
@@ -169,7 +171,7 @@ fn write(image: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 }
 
 impl Image {
-    /// Takes one of the operations that are left; returns the machine whose power fails with it, if it does.
+    /// Consumes one operation from the budget. Returns the machine if its power now fails.
     fn take_operation(&mut self) -> Option<NodeId> {
         let cut = self.cut.as_mut()?;
         if cut.operations_left > 0 {
@@ -229,7 +231,7 @@ impl File {
 }
 
 impl Attachment {
-    /// An operation that can be the node's last.
+    /// Performs an operation during which the power may fail.
     fn mutate(&self, operation: impl FnOnce(&mut File)) -> io::Result<()> {
         let lost = self.read(|image| {
             let lost = image.take_operation();

@@ -1,7 +1,7 @@
-//! One replica computes otherwise: its clock leaks into the results of its functions.
+//! One replica diverges because its clock leaks into function results.
 //!
-//! It must be found at the very entry, take itself out of service while the others go on, and
-//! rejoin with their state once it is repaired.
+//! The divergence must be traced to the exact entry. The replica must take itself out of service
+//! while the others continue, and rejoin with their state once repaired.
 
 use std::time::Duration;
 
@@ -14,17 +14,18 @@ use super::cluster::SimCluster;
 use super::invariants::liveness;
 use super::trace::Trace;
 
-/// Some rounds of comparing.
+/// Long enough for several comparison rounds.
 const FOUND_WAIT: Duration = Duration::from_secs(20);
 
-/// The time after the last call in which all replicas apply the call, and the run sees that they did.
+/// Time allowed for all replicas to apply the last call and for the run to observe that.
 const APPLIED_WAIT: Duration = Duration::from_secs(3);
 
-/// The time after the last call within which every shard that differs must be found: ten comparisons. One takes
-/// three seconds if an answer is lost, and one in five loses an answer.
+/// Time allowed after the last call to detect every divergent shard: ten comparisons. One in five
+/// comparisons loses a response and then takes three seconds.
 const ALL_FOUND_WAIT: Duration = Duration::from_secs(30);
 
-/// Lets the clock of machine `number` leak, and watches the effect. Calls go on until `calls_end`.
+/// Makes the clock of machine `number` leak, and checks the effect. Calls continue until
+/// `calls_end`.
 pub async fn diverge(
     cluster: &SimCluster,
     number: u8,
@@ -65,9 +66,9 @@ pub async fn diverge(
     cluster.restart(number);
 }
 
-/// The entry that is named lies after the last one seen equal. (What was seen different may lie before
-/// it: a snapshot that the replica was sent made it equal once more.) A replica that differs from its
-/// start on, and so knows no equal entry, says "at or before".
+/// Checks that the reported entry follows the last one seen to match. (An earlier mismatch is
+/// possible if a snapshot then repaired the replica.) A replica that has differed since startup
+/// knows no matching entry and reports "at or before".
 fn check_named(reason: &str, equal: LogIndex) {
     let exact = reason.strip_prefix("diverged at entry ");
     let named = exact.or_else(|| reason.strip_prefix("diverged at or before entry "));

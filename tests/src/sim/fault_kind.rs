@@ -1,7 +1,7 @@
-//! The kinds of faults that a run can meet.
+//! The kinds of faults that a run can inject.
 //!
-//! The order of the kinds is a part of a seed's meaning: the plan picks from [`FaultKind::ALL`] in that
-//! order. Leaves out how a fault begins and ends: see `faults.rs`.
+//! Reordering the kinds changes what a seed does, because the plan picks from [`FaultKind::ALL`] in
+//! order. Out of scope: injecting and healing faults (`faults.rs`).
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,28 +14,28 @@ pub enum FaultKind {
     Blackout,
     /// All nodes are killed at once.
     RestartOfAll,
-    /// A machine does nothing for a while, and then goes on as if nothing had been.
+    /// A machine freezes for a while and then resumes.
     Pause,
     /// A clock jumps, ahead or back, and runs up to 2% fast or slow from then on.
     ClockJump,
     /// Two groups of machines cannot talk to each other.
     Partition,
-    /// Messages of one machine to another are lost, those the other way are not.
+    /// Messages between two machines are lost in one direction only.
     OneWay,
-    /// The leader can talk to no other node, with writes of its clients pending.
+    /// The leader is cut off from all other nodes while client writes are pending.
     LeaderIsolated,
-    /// Messages between two machines take long.
+    /// The link between two machines is slow.
     SlowLink,
-    /// The disk of one machine takes long.
+    /// One machine's disk is slow.
     SlowDisk,
-    /// The disk of a log is full.
+    /// A log disk is full.
     FullDisk,
-    /// The disk of a log does not write.
+    /// Writes to a log disk fail.
     BrokenDisk,
-    /// Bits of a log change while its machine is down, after its node ended in good order. (After
-    /// another end, damage in the last commit looks to redb like a commit that never was one.)
+    /// Bits flip in a log after a graceful shutdown. (After an unclean shutdown, redb cannot
+    /// distinguish a corrupt last commit from an incomplete one.)
     LogRot,
-    /// The state of a shard is gone, or damaged, when its machine starts.
+    /// The state of a shard is gone, or corrupt, when its machine starts.
     StateLost,
     /// A shard's state and snapshot are gone when its machine starts: another replica must help.
     ReplicaLost,
@@ -43,12 +43,12 @@ pub enum FaultKind {
     ModulesLost,
     /// A node joins under load, and leaves again.
     Members,
-    /// A replica moves to another node, or all are evened out.
+    /// A replica moves to another node, or the cluster is rebalanced.
     Move,
 }
 
 impl FaultKind {
-    /// All of them.
+    /// All fault kinds.
     pub const ALL: [FaultKind; 19] = [
         FaultKind::Crash,
         FaultKind::PowerFailure,

@@ -1,8 +1,9 @@
-//! The faults of a run: they begin one after the other, and several last at a time.
+//! Fault injection. Faults start one at a time and may overlap.
 //!
-//! Promises that everything can be mended, and is at the end: machines that halted because their disk
-//! is damaged join with a new one, so only a minority may lose its disk. A majority may be
-//! without power, cut off or full for a while: then nothing commits, and nothing wrong may be said.
+//! Guarantees that every fault is healed by the end of the run. Machines halted by disk corruption
+//! rejoin with a new disk, so only a minority may lose their disks. A majority may temporarily be
+//! powered off, partitioned or out of space. Nothing commits then, but all responses must still be
+//! correct.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,33 +22,33 @@ use super::join::join;
 use super::plan::Plan;
 use super::trace::Trace;
 
-/// The way to mend a fault.
+/// How to heal a fault.
 #[derive(Clone, Debug)]
-enum Mend {
+enum Heal {
     Restart(u8),
     Resume(u8),
     Links(Vec<(u8, u8)>),
     FastLinks,
     FastDisk(u8),
-    /// The disk works again, and its machine starts anew: a log that failed takes nothing more.
+    /// Repairs the disk and restarts its machine, because a failed log accepts no more writes.
     Disk(u8),
 }
 
-/// Faults under way.
+/// The active faults.
 pub struct Attack<'a> {
     cluster: &'a SimCluster,
     plan: &'a Plan,
     trace: Trace,
-    mends: BTreeMap<(Instant, u64), Mend>,
+    mends: BTreeMap<(Instant, u64), Heal>,
     count: u64,
-    /// Machines whose log may be damaged, or that may have lost a replica: a minority.
-    damaged: Vec<u8>,
-    /// True once every shard has committed: before, the founder's log may be the only one.
+    /// Machines whose log may be corrupt, or that may have lost a replica: a minority.
+    corrupt: Vec<u8>,
+    /// True once every shard has committed. Until then, only the bootstrap node may have a log.
     is_founded: bool,
 }
 
 impl<'a> Attack<'a> {
-    /// No fault yet.
+    /// Starts with no active faults.
     pub fn new(cluster: &'a SimCluster, plan: &'a Plan, trace: &Trace) -> Self {
         let trace = trace.clone();
         Self {
@@ -56,63 +57,63 @@ impl<'a> Attack<'a> {
             trace,
             mends: BTreeMap::new(),
             count: 0,
-            damaged: vec![],
+            corrupt: vec![],
             is_founded: false,
         }
     }
 
-    /// Lets things go wrong until the plan's work is over, and mends everything. `client` is for
-    /// changes of members.
+    /// Injects faults until the workload ends, then heals them all. `client` performs membership
+    /// changes.
     pub async fn run(mut self, client: &Client) {
         let until = Instant::now() + self.plan.work;
         while Instant::now() < until {
             let calm = self.plan.calm.mul_f64(rand::random_range(0.0..1.0));
             let next = (Instant::now() + calm).min(until);
-            self.mend_until(next).await;
+            self.heal_until(next).await;
             if !self.plan.faults.is_empty() && next < until {
                 let fault = self.plan.faults[rand::random_range(0..self.plan.faults.len())];
                 self.fault(fault, client).await;
             }
         }
-        self.mend_all(client).await;
+        self.heal_all(client).await;
     }
 
-    /// Waits, and mends the faults that are due meanwhile.
-    async fn mend_until(&mut self, until: Instant) {
+    /// Waits until `until`, healing faults as they become due.
+    async fn heal_until(&mut self, until: Instant) {
         while let Some(entry) = self.mends.first_entry() {
             let (at, _) = *entry.key();
             if at > until {
                 break;
             }
-            let mend = entry.remove();
+            let heal = entry.remove();
             sleep_until(at).await;
-            self.mend(mend).await;
+            self.heal(heal).await;
         }
         sleep_until(until).await;
     }
 
-    /// Lets `mend` happen after a while.
-    fn later(&mut self, mend: Mend) {
+    /// Schedules `heal` for later.
+    fn later(&mut self, heal: Heal) {
         let after = Duration::from_millis(rand::random_range(100..4_000));
         self.count += 1;
-        self.mends.insert((Instant::now() + after, self.count), mend);
+        self.mends.insert((Instant::now() + after, self.count), heal);
     }
 
-    async fn mend(&mut self, mend: Mend) {
+    async fn heal(&mut self, heal: Heal) {
         let cluster = self.cluster;
-        match mend {
-            Mend::Restart(number) => cluster.restart(number),
-            Mend::Resume(number) => {
+        match heal {
+            Heal::Restart(number) => cluster.restart(number),
+            Heal::Resume(number) => {
                 self.trace.event(format_args!("  n{number} goes on"));
                 cluster.pause(number, false);
             }
-            Mend::Links(links) => {
+            Heal::Links(links) => {
                 self.trace.event(format_args!("  links work again: {links:?}"));
                 links.into_iter().for_each(|(from, to)| cluster.cut(from, to, false));
             }
-            Mend::FastLinks => cluster.network.speed_up(),
-            Mend::FastDisk(number) => cluster.slow_disk(number, Duration::ZERO),
-            Mend::Disk(number) => {
+            Heal::FastLinks => cluster.network.speed_up(),
+            Heal::FastDisk(number) => cluster.slow_disk(number, Duration::ZERO),
+            Heal::Disk(number) => {
                 self.trace.event(format_args!("  the disk of n{number} works again"));
                 cluster.trouble(number, None);
                 if cluster.up().contains(&number) {
@@ -123,14 +124,14 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// Returns a machine that has power and nothing to be mended, by chance.
+    /// Returns a random machine that has power and no active fault.
     fn sound(&self) -> Option<u8> {
-        let busy = self.mends.values().filter_map(|mend| match mend {
-            Mend::Restart(number)
-            | Mend::Resume(number)
-            | Mend::FastDisk(number)
-            | Mend::Disk(number) => Some(*number),
-            Mend::Links(_) | Mend::FastLinks => None,
+        let busy = self.mends.values().filter_map(|heal| match heal {
+            Heal::Restart(number)
+            | Heal::Resume(number)
+            | Heal::FastDisk(number)
+            | Heal::Disk(number) => Some(*number),
+            Heal::Links(_) | Heal::FastLinks => None,
         });
         let busy: Vec<u8> = busy.collect();
         let sound = self.cluster.up().into_iter().filter(|number| !busy.contains(number));
@@ -151,18 +152,18 @@ impl<'a> Attack<'a> {
             FaultKind::Crash => {
                 self.begin(fault, machine);
                 cluster.crash(number).await;
-                self.later(Mend::Restart(number));
+                self.later(Heal::Restart(number));
             }
             FaultKind::PowerFailure => {
                 self.begin(fault, machine);
                 cluster.fail_power(number, rand::random_range(0..12)).await;
-                self.later(Mend::Restart(number));
+                self.later(Heal::Restart(number));
             }
             FaultKind::Blackout | FaultKind::RestartOfAll => self.stop_all(fault).await,
             FaultKind::Pause => {
                 self.begin(fault, machine);
                 cluster.pause(number, true);
-                self.later(Mend::Resume(number));
+                self.later(Heal::Resume(number));
             }
             FaultKind::ClockJump => {
                 let far = self.plan.clock_off_ms(number);
@@ -178,28 +179,28 @@ impl<'a> Attack<'a> {
             FaultKind::SlowDisk => {
                 self.begin(fault, machine);
                 cluster.slow_disk(number, Duration::from_millis(rand::random_range(5..300)));
-                self.later(Mend::FastDisk(number));
+                self.later(Heal::FastDisk(number));
             }
             FaultKind::FullDisk | FaultKind::BrokenDisk => {
                 self.begin(fault, machine);
                 let trouble =
                     if fault == FaultKind::FullDisk { Trouble::Full } else { Trouble::Broken };
                 cluster.trouble(number, Some(trouble));
-                self.later(Mend::Disk(number));
+                self.later(Heal::Disk(number));
             }
             FaultKind::LogRot => self.rot(number).await,
             FaultKind::StateLost => {
                 self.begin(fault, machine);
                 cluster.crash(number).await;
                 lose_states(cluster, number);
-                self.later(Mend::Restart(number));
+                self.later(Heal::Restart(number));
             }
             FaultKind::ReplicaLost => self.lose_replica(number).await,
             FaultKind::ModulesLost => {
                 self.begin(fault, machine);
                 cluster.crash(number).await;
-                remove_folder(&cluster.states(number).join("modules"));
-                self.later(Mend::Restart(number));
+                remove_directory(&cluster.states(number).join("modules"));
+                self.later(Heal::Restart(number));
             }
             FaultKind::Members => self.change_members(client).await,
             FaultKind::Move => self.move_replica(client).await,
@@ -213,7 +214,7 @@ impl<'a> Attack<'a> {
                 FaultKind::Blackout => self.cluster.fail_power(number, 0).await,
                 _ => self.cluster.crash(number).await,
             }
-            self.later(Mend::Restart(number));
+            self.later(Heal::Restart(number));
         }
     }
 
@@ -223,19 +224,19 @@ impl<'a> Attack<'a> {
         let delay = Duration::from_millis(rand::random_range(20..400));
         self.cluster.slow_link(number, other, delay);
         self.cluster.slow_link(other, number, delay);
-        self.later(Mend::FastLinks);
+        self.later(Heal::FastLinks);
     }
 
     async fn lose_replica(&mut self, number: u8) {
-        if !self.may_damage(number) {
+        if !self.may_corrupt(number) {
             return;
         }
         self.begin(FaultKind::ReplicaLost, format_args!("n{number}"));
         self.cluster.crash(number).await;
-        let folder = one_folder(self.cluster, number);
-        remove_folder(&folder);
-        sim_files::lose_all(&folder).expect("the copies can be deleted");
-        self.later(Mend::Restart(number));
+        let directory = one_directory(self.cluster, number);
+        remove_directory(&directory);
+        sim_files::lose_all(&directory).expect("the copies can be deleted");
+        self.later(Heal::Restart(number));
     }
 
     fn other(&self, number: u8) -> Option<u8> {
@@ -268,45 +269,46 @@ impl<'a> Attack<'a> {
         }
         self.begin(fault, format_args!("{one_side:?}: {links:?}"));
         links.iter().for_each(|(from, to)| self.cluster.cut(*from, *to, true));
-        self.later(Mend::Links(links));
+        self.later(Heal::Links(links));
     }
 
-    /// Returns true if enough other machines are whole. A damaged machine counts as damaged until it joins
-    /// anew: a replica that was lost may still wait for another one's snapshot.
-    fn may_damage(&mut self, number: u8) -> bool {
+    /// Returns true if enough other machines are intact. A machine counts as corrupt until it
+    /// rejoins, because a lost replica may still be waiting for a snapshot.
+    fn may_corrupt(&mut self, number: u8) -> bool {
         self.is_founded |= self.cluster.is_founded();
         if !self.is_founded {
             return false;
         }
-        if !self.damaged.contains(&number) {
+        if !self.corrupt.contains(&number) {
             // All replicas of a shard but one may be among few nodes.
-            let replicas = self.cluster.founders.min(REPLICATION_FACTOR_DEFAULT);
-            if self.damaged.len() >= (usize::from(replicas) - 1) / 2 {
+            let replicas = self.cluster.initial_members.min(REPLICATION_FACTOR_DEFAULT);
+            if self.corrupt.len() >= (usize::from(replicas) - 1) / 2 {
                 return false;
             }
-            self.damaged.push(number);
+            self.corrupt.push(number);
         }
         true
     }
 
-    /// Damages a log, if enough others keep theirs: a node that cannot read its log has forgotten its vote.
+    /// Corrupts a log if enough others are intact. A node that cannot read its log has lost its
+    /// vote.
     async fn rot(&mut self, number: u8) {
-        if !self.may_damage(number) {
+        if !self.may_corrupt(number) {
             return;
         }
         self.begin(FaultKind::LogRot, format_args!("n{number}"));
         if !self.cluster.end(number).await {
-            return self.later(Mend::Restart(number));
+            return self.later(Heal::Restart(number));
         }
         self.cluster.rot_log(number, rand::random_range(1..60));
-        self.later(Mend::Restart(number));
+        self.later(Heal::Restart(number));
     }
 
-    /// The machine that waits joins; a machine that has joined leaves and joins anew.
+    /// Adds the spare machine. If it is already a member, it leaves and rejoins.
     async fn change_members(&mut self, client: &Client) {
-        let waiting = self.cluster.founders + 1;
-        // A change needs a majority for as long as it takes; others would wait behind it.
-        self.mend_all(client).await;
+        let waiting = self.cluster.initial_members + 1;
+        // A membership change needs a quorum throughout, and would otherwise block later changes.
+        self.heal_all(client).await;
         self.begin(FaultKind::Members, format_args!("n{waiting}"));
         if self.cluster.up().contains(&waiting) {
             self.cluster.crash(waiting).await;
@@ -314,7 +316,7 @@ impl<'a> Attack<'a> {
         join(self.cluster, waiting, client, &self.trace).await;
     }
 
-    /// Moves a replica, or evens all out, while the next faults happen. Nobody waits for the move.
+    /// Starts a replica move or a rebalance, which runs concurrently with later faults.
     async fn move_replica(&mut self, client: &Client) {
         let map = self.cluster.map();
         let shard = ShardId::new(rand::random_range(0..self.cluster.shards));
@@ -327,7 +329,7 @@ impl<'a> Attack<'a> {
         let evens_out = rand::random_bool(0.3);
         let what = if evens_out { "all".to_string() } else { format!("{shard} to {to}") };
         self.begin(FaultKind::Move, what);
-        // It may be refused, and no node may be able to do it: only the rest of the run counts.
+        // The request may be rejected or fail. Only the rest of the run is checked.
         let asked = async {
             match evens_out {
                 true => client.rebalance().await,
@@ -339,24 +341,24 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// Mends everything, and lets machines with damaged disks join anew.
-    async fn mend_all(&mut self, client: &Client) {
-        for (_, mend) in std::mem::take(&mut self.mends) {
-            self.mend(mend).await;
+    /// Heals all faults and rejoins machines with corrupt disks as new nodes.
+    async fn heal_all(&mut self, client: &Client) {
+        for (_, heal) in std::mem::take(&mut self.mends) {
+            self.heal(heal).await;
         }
         // Long enough to start.
         sleep(Duration::from_secs(2)).await;
         for (number, reason) in self.cluster.halted() {
-            assert!(self.damaged.contains(&number), "n{number} halts without need: {reason}");
+            assert!(self.corrupt.contains(&number), "n{number} halts without need: {reason}");
             self.cluster.crash(number).await;
             join(self.cluster, number, client, &self.trace).await;
-            self.damaged.retain(|damaged| *damaged != number);
+            self.corrupt.retain(|corrupt| *corrupt != number);
         }
     }
 }
 
-/// Returns the folder of one of a machine's replicas, by chance; the folder may not exist.
-fn one_folder(cluster: &SimCluster, number: u8) -> std::path::PathBuf {
+/// Returns a random replica directory on a machine. The directory may not exist.
+fn one_directory(cluster: &SimCluster, number: u8) -> std::path::PathBuf {
     let name = match rand::random_range(0..=cluster.shards) {
         shard if shard == cluster.shards => "system".to_string(),
         shard => format!("shard-{shard}"),
@@ -364,15 +366,15 @@ fn one_folder(cluster: &SimCluster, number: u8) -> std::path::PathBuf {
     cluster.states(number).join(name)
 }
 
-/// Deletes or damages files with states.
+/// Deletes or corrupts state files.
 fn lose_states(cluster: &SimCluster, number: u8) {
-    let folder = one_folder(cluster, number);
-    let Ok(files) = fs::read_dir(&folder) else { return };
+    let directory = one_directory(cluster, number);
+    let Ok(files) = fs::read_dir(&directory) else { return };
     let mut files: Vec<_> = files.filter_map(|file| Some(file.ok()?.path())).collect();
     files.sort();
     for file in files {
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        // The snapshot stays: with it and the log nothing is lost.
+        // Keep the snapshot, so that the state can be rebuilt from it and the log.
         if !name.starts_with("state-") {
             continue;
         }
@@ -390,8 +392,8 @@ fn lose_states(cluster: &SimCluster, number: u8) {
     }
 }
 
-fn remove_folder(folder: &std::path::Path) {
-    if folder.exists() {
-        fs::remove_dir_all(folder).expect("the folder can be deleted");
+fn remove_directory(directory: &std::path::Path) {
+    if directory.exists() {
+        fs::remove_dir_all(directory).expect("the directory can be deleted");
     }
 }

@@ -1,12 +1,12 @@
-//! A hostile principal sends arbitrary requests beside an honest tenant and the administrators.
+//! A hostile principal sends arbitrary requests alongside an honest tenant and the administrators.
 //!
 //! | invariant | checked by |
 //! |---|---|
 //! | the tenant's keys, accounts and leases are unchanged | `Victim::check` |
-//! | leases, timers and backups of others work | the workloads `leases`, `schedules`, `restores` |
-//! | no byte of a foreign key or value is returned | `crate::hostile::check_response` |
-//! | an administrator is served | the workload `counters`; a scan while the attacker hoards views |
-//! | nothing of the attacker runs after its removal, or stays after its release | the end |
+//! | other clients' leases, timers and backups work | workloads `leases`, `schedules`, `restores` |
+//! | no other client's key or value is disclosed | `crate::hostile::check_response` |
+//! | administrators are served | workload `counters`; a scan while the attacker hoards views |
+//! | removal stops the attacker's work, and release frees its resources | final checks |
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -35,10 +35,10 @@ const VICTIM: u8 = CLIENTS - 1;
 
 const ATTACK: Duration = Duration::from_secs(5);
 
-/// Requests of one attack at most, which bounds the time of a seed.
+/// Maximum requests per attack, which bounds a seed's run time.
 const REQUESTS_MAX: usize = 800;
 
-/// Shorter than the life of a view that nobody reads.
+/// Shorter than a view's idle timeout.
 const SCAN_WAIT: Duration = Duration::from_secs(8);
 
 const OPTIONS: Options = Options { limit: PATIENCE, attempt: Duration::from_secs(2) };
@@ -83,7 +83,7 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     for _ in 0..if budget.is_none() { 20 } else { 0 } {
         attacker.send(&hoard).await;
     }
-    let consistent = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let consistent = ScanOptions { snapshot: true, ..ScanOptions::default() };
     let scan = insist(|| admin.scan(KeyRange::prefix("none/"), consistent));
     assert!(timeout(SCAN_WAIT, scan).await.is_ok(), "reserve: an administrator's scan is blocked");
     victim.check().await;
@@ -102,8 +102,9 @@ async fn enroll(
     let permissions =
         permissions.iter().map(|it| it.parse().expect("it is a permission")).collect();
     change(admin, AccessChange::SetRole { role: name(principal), permissions }).await;
-    let founder = insist(|| admin.access()).await.1.find(key).expect("it is a founder").clone();
-    change(admin, AccessChange::RemovePrincipal { principal: founder }).await;
+    let initial_admin =
+        insist(|| admin.access()).await.1.find(key).expect("it is a founder").clone();
+    change(admin, AccessChange::RemovePrincipal { principal: initial_admin }).await;
     let (principal, roles, key) = (name(principal), vec![name(principal)], Some(key));
     let budget = Some(budget);
     change(admin, AccessChange::SetPrincipal { principal, key, roles, lasts_ms: None, budget })
@@ -122,14 +123,14 @@ async fn connect(site: &Site<'_>, number: u8) -> (Client, Arc<SimTransport>) {
     let machine = handle.create_node().name(format!("c{number}")).ip(socket_of(&address).ip());
     let bound = SimTransport::bind(address, site.cluster.network.clone(), site.trace.clone());
     let transport = machine.build().spawn(bound).await.expect("it ends").expect("the port is free");
-    let nodes: Vec<_> = (1..=site.cluster.founders).map(node_address).collect();
+    let nodes: Vec<_> = (1..=site.cluster.initial_members).map(node_address).collect();
     (insist(|| Client::over(transport.clone(), nodes.clone(), OPTIONS)).await, transport)
 }
 
 /// Restarts a node during half of the attacks.
 async fn sometimes_crash(site: &Site<'_>) {
     if rand::random_bool(0.5) {
-        let number = rand::random_range(1..=site.cluster.founders);
+        let number = rand::random_range(1..=site.cluster.initial_members);
         sleep(Duration::from_millis(rand::random_range(0..1_500))).await;
         site.cluster.crash(number).await;
         sleep(Duration::from_secs(1)).await;
@@ -151,7 +152,7 @@ async fn remove_and_release(admin: &Client, hostile: &Client) {
     let before = runs().await;
     sleep(Duration::from_millis(2_500)).await;
     assert_eq!(runs().await, before, "revocation: a schedule runs without its author");
-    // The run's check for leaks finds whatever stays.
+    // The run's leak check detects anything that remains.
     insist(|| admin.release(owner, true)).await;
 }
 
@@ -185,7 +186,7 @@ impl Attacker {
 
 impl Victim {
     async fn settle(client: Client) -> Victim {
-        // An attempt without an answer may leave a lease, which must end before the run does.
+        // An unanswered attempt may leave a lease behind, which must expire before the run ends.
         let grant = || insist(|| client.grant_lease("{v}", Duration::from_secs(45)));
         let leases = [grant().await, grant().await];
         insist(|| client.put("{v}plain", SECRET)).await;
@@ -212,7 +213,7 @@ impl Victim {
         for (lease, keys) in self.leases.into_iter().zip([1, 0]) {
             let found = insist(|| self.client.lease(lease)).await.map(|it| it.keys.len());
             assert_eq!(found, Some(keys), "isolation: lease {} has changed", lease.id);
-            // Otherwise it ends by itself.
+            // If this fails, the lease simply expires.
             let _ = self.client.revoke_lease(lease).await;
         }
     }

@@ -1,21 +1,21 @@
-//! The invariants of a cluster, whatever happens to it. One file for each.
+//! Invariants that must hold under any fault, one per file.
 //!
-//! | file | promise | looked at |
+//! | file | invariant | checked |
 //! |---|---|---|
-//! | `replicas` | equal index, equal digest; all that is stored is equal | every 20 ms; at the end |
-//! | `terms` | terms never go back, one leader per term | every 20 ms |
+//! | `replicas` | equal indexes have equal digests; stored data matches | every 20 ms; at the end |
+//! | `terms` | terms never decrease, one leader per term | every 20 ms |
 //! | `order` | revisions follow the log, log and state agree | every 20 ms |
-//! | `acknowledged` | every acknowledged write exists, once | at the end |
-//! | `money` | transfers make and lose none | in the middle and at the end |
-//! | `lists` | appends are in one order, each once | in the middle and at the end |
-//! | `leases` | keys go with their leases, by entry time alone | at every read of one |
-//! | `clocks` | entry time is near true time, though one clock is an hour off | the same |
-//! | `staleness` | a stale read is not older than its bound | at every read |
-//! | `leaks` | no session or lease is left that should be gone | at the end |
-//! | `liveness` | once everything is mended, every shard serves | at the end |
+//! | `acknowledged` | every acknowledged write is applied exactly once | at the end |
+//! | `money` | transfers preserve the total balance | mid-run and at the end |
+//! | `lists` | appends are totally ordered and applied once | mid-run and at the end |
+//! | `leases` | keys expire with their leases, based on entry time | on each read of such a key |
+//! | `clocks` | entry time is near true time, even if one clock is an hour off | likewise |
+//! | `staleness` | a stale read is not older than its bound | on each read |
+//! | `leaks` | no session or lease is leaked | at the end |
+//! | `liveness` | every shard is available once all faults are healed | at the end |
 //!
-//! Strict serializability of histories is checked by `crate::history`. A promise that is broken
-//! ends the run with a panic that says which and where.
+//! `crate::history` checks histories for strict serializability. A violated invariant ends the run
+//! with a panic that identifies the invariant and the location.
 
 pub mod acknowledged;
 pub mod clocks;
@@ -34,7 +34,7 @@ use aspen_core::protocol::ReplicaStatus;
 
 use super::trace::Trace;
 
-/// Looks at replicas while they work.
+/// Monitors running replicas.
 pub struct Watch {
     replicas: replicas::Replicas,
     terms: terms::Terms,
@@ -42,13 +42,13 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Nothing seen yet.
+    /// Creates a monitor with no observations.
     pub fn new(trace: Trace) -> Watch {
         let (replicas, order) = Default::default();
         Watch { replicas, terms: terms::Terms::new(trace), order }
     }
 
-    /// Looks at one replica. If it is `known` to compute otherwise, that is not held against it.
+    /// Checks one replica. Divergence is tolerated if it is `known` to be deliberate.
     pub fn look(&mut self, node: NodeId, status: &ReplicaStatus, known: bool) {
         self.terms.look(node, status);
         match known {

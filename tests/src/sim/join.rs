@@ -1,7 +1,7 @@
-//! Machines that join: a new node in the place of an old one, or of none.
+//! Adds a machine to the cluster, as an additional node or as a replacement.
 //!
-//! Promises that each step is asked for again until it is done, as an operator would; what is not done
-//! in time is a failure of the run. Leaves out moves that nobody's machine is behind (`faults.rs`).
+//! Each step is retried until it succeeds, as an operator would do; a timeout fails the run. Out of
+//! scope: replica moves without a membership change (`faults.rs`).
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use super::addresses::node_address;
 use super::cluster::{CONVERGE_WAIT, SimCluster};
 use super::trace::Trace;
 
-/// Lets machine `number`, which must be down or unused, join with new disks as a new node. Goes on
-/// until it has every replica that it shall have.
+/// Joins machine `number`, which must be down or unused, as a new node with empty disks. Returns
+/// once it has all of its assigned replicas.
 pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Trace) {
     if let Some(old) = cluster.node_id(number) {
         remove(client, old).await;
@@ -34,7 +34,7 @@ pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Tra
     trace.event(format_args!("  n{number} has its replicas"));
 }
 
-/// Removes a node from the cluster, unless it is out already.
+/// Removes a node from the cluster if it is still a member.
 pub async fn remove(client: &Client, node: NodeId) {
     until_done("removing a node", || client.force_remove_node(node), is_gone).await;
     let is_out = move |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
@@ -45,7 +45,7 @@ fn is_gone(error: &RequestError) -> bool {
     error.to_string().contains("not found")
 }
 
-/// Repeats a change of the map until it is done, or the error says that it was before.
+/// Retries a placement change until it succeeds or the error shows that it was already applied.
 pub async fn until_done<T, F>(
     what: &str,
     change: impl Fn() -> F,
@@ -71,7 +71,7 @@ where
     })
 }
 
-/// Waits until the map is as it shall be.
+/// Waits until the placement map reaches the desired state.
 pub async fn until_settled(
     what: &str,
     client: &Client,

@@ -1,14 +1,14 @@
-//! The faults of the simulated network beyond those of madsim, which loses and delays messages.
+//! Network faults in addition to madsim's message loss and delay.
 //!
-//! madsim delays each message for itself, so messages overtake each other. Here single links are slow, and
-//! requests arrive twice. Cut links are madsim's too (`faults.rs`).
+//! madsim delays each message independently, which reorders messages, and it also cuts links
+//! (`faults.rs`). This module adds slow links and duplicate requests.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The conditions, as of now. A clone is another handle.
+/// The current network conditions. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Network(Arc<Mutex<Conditions>>);
 
@@ -19,18 +19,18 @@ struct Conditions {
 }
 
 impl Network {
-    /// Returns a network in which this share of requests arrives twice.
+    /// Creates a network that duplicates the given fraction of requests.
     pub fn new(duplicates: f64) -> Network {
         Network(Arc::new(Mutex::new(Conditions { duplicates, slow: BTreeMap::new() })))
     }
 
-    /// Decides by chance if the next request arrives twice.
+    /// Randomly decides whether to duplicate the next request.
     pub fn duplicates(&self) -> bool {
         let share = self.lock().duplicates;
         share > 0.0 && rand::random_bool(share)
     }
 
-    /// Lets messages from one machine to the other take this much longer from now on.
+    /// Adds latency to messages from one machine to another.
     pub fn slow_down(&self, from: IpAddr, to: IpAddr, delay: Duration) {
         self.lock().slow.insert((from, to), delay);
     }
@@ -40,7 +40,7 @@ impl Network {
         self.lock().slow.clear();
     }
 
-    /// Returns the time by which a message takes longer.
+    /// Returns a link's additional latency.
     pub fn delay(&self, from: IpAddr, to: IpAddr) -> Duration {
         self.lock().slow.get(&(from, to)).copied().unwrap_or_default()
     }

@@ -1,8 +1,9 @@
-//! An operator whose machines fail in the middle of the work: a replacement that dies, and a data
-//! directory that is restored from an older copy.
+//! Failures during maintenance: a replacement node dies, or a data directory is restored from an
+//! older copy.
 //!
-//! Each story ends with the guarantee of `aspen status`: the cluster becomes healthy, and a healthy
-//! cluster survives the loss of one more node. Out of scope: quorum loss (`quorum_loss.rs`).
+//! Each scenario ends by checking the guarantee of `aspen status`: the cluster becomes healthy, and
+//! a healthy cluster survives the loss of one more node. Out of scope: quorum loss
+//! (`quorum_loss.rs`).
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::join::{join, remove, until_done, until_settled};
 use super::site::insist;
 use super::trace::Trace;
 
-/// The time in which a cluster whose nodes all run must pass its health checks.
+/// Timeout for the health checks to pass once all nodes are running.
 const HEALTHY_WAIT: Duration = Duration::from_secs(60);
 
 /// Sleeps for a random time.
@@ -27,7 +28,8 @@ pub async fn pause(ms_max: u64) {
 
 /// A node is lost, and so is the node that joins in its place, at any step of the change.
 pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: &Trace) {
-    let (lost, spare) = (rand::random_range(1..=cluster.founders), cluster.founders + 1);
+    let (lost, spare) =
+        (rand::random_range(1..=cluster.initial_members), cluster.initial_members + 1);
     let old = cluster.node_id(lost).expect("it is a founder");
     trace.event(format_args!("n{lost} is lost"));
     cluster.crash(lost).await;
@@ -56,13 +58,14 @@ pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: 
     survive_one_more(cluster, lost, client, trace).await;
 }
 
-/// A node starts from a copy of its directory that lacks entries which it has acknowledged.
+/// A node starts from a copy of its directory that is missing acknowledged entries.
 pub async fn roll_back(cluster: &SimCluster, client: &Client, trace: &Trace) {
-    let (number, spare) = (rand::random_range(1..=cluster.founders), cluster.founders + 1);
+    let (number, spare) =
+        (rand::random_range(1..=cluster.initial_members), cluster.initial_members + 1);
     let node = cluster.node_id(number).expect("it is a founder");
     trace.event(format_args!("the directory of n{number} is copied"));
     cluster.crash(number).await;
-    cluster.copy_folder(number, spare);
+    cluster.copy_directory(number, spare);
     cluster.restart(number);
     sleep(Duration::from_secs(3)).await;
     pause(5_000).await;
@@ -72,7 +75,7 @@ pub async fn roll_back(cluster: &SimCluster, client: &Client, trace: &Trace) {
     // Only a leader knows what a follower has acknowledged: see docs/design/recovery.md.
     liveness::check(client, cluster.shards).await;
     cluster.seat(number, node, vec![]);
-    cluster.copy_folder(spare, number);
+    cluster.copy_directory(spare, number);
     cluster.unseat(spare);
     cluster.restart(number);
     survive_one_more(cluster, number, client, trace).await;
@@ -82,7 +85,7 @@ async fn problems(client: &Client) -> Vec<String> {
     insist(|| Observation::of(client)).await.diagnosis().problems()
 }
 
-/// Waits until the cluster is healthy, then stops another node than `repaired`.
+/// Waits until the cluster is healthy, then stops a node other than `repaired`.
 async fn survive_one_more(cluster: &SimCluster, repaired: u8, client: &Client, trace: &Trace) {
     let until = Instant::now() + HEALTHY_WAIT;
     loop {
@@ -95,7 +98,8 @@ async fn survive_one_more(cluster: &SimCluster, repaired: u8, client: &Client, t
         assert!(Instant::now() < until, "health: the cluster does not recover: {problems:?}");
         sleep(Duration::from_millis(200)).await;
     }
-    let other = 1 + (repaired + rand::random_range(0..cluster.founders - 1)) % cluster.founders;
+    let other = 1
+        + (repaired + rand::random_range(0..cluster.initial_members - 1)) % cluster.initial_members;
     trace.event(format_args!("all is well, and n{other} is lost"));
     cluster.crash(other).await;
     liveness::check(client, cluster.shards).await;

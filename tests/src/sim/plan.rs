@@ -1,12 +1,12 @@
 //! The plan of a run: the cluster, its network, the clients' work and the faults.
 //!
-//! Promises that the plan follows from the seed alone. Not everything happens in every run: a run with a
-//! few kinds of faults and workloads goes deeper than one with all of them ("swarm testing": Groce
-//! et al., ISSTA 2012).
+//! Guarantees that the plan depends only on the seed. Each run enables only a few kinds of faults
+//! and workloads, which explores deeper than enabling all of them ("swarm testing": Groce et al.,
+//! ISSTA 2012).
 
 use std::time::Duration;
 
-use aspen_core::defect::Defect;
+use aspen_core::bug::Bug;
 use aspen_node::Timing;
 
 use crate::history::Choices;
@@ -14,47 +14,47 @@ use crate::sim::fault_kind::FaultKind;
 use crate::sim::scenario::Scenario;
 use crate::sim::workload::Workload;
 
-/// One run.
+/// The configuration of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed it follows from, and that decides everything else that happens.
+    /// The seed that determines the plan and every event in the run.
     pub seed: u64,
-    /// Nodes that found the cluster: 3, sometimes 5. One more machine waits to join.
+    /// The number of initial nodes: 3, sometimes 5. One additional machine is a spare.
     pub nodes: u8,
     pub shards: u16,
-    /// Share of messages that get lost.
+    /// Fraction of messages that are lost.
     pub loss: f64,
-    /// Share of requests that arrive twice.
+    /// Fraction of requests that are duplicated.
     pub duplicates: f64,
-    /// The time that a message takes.
+    /// The range of message latencies.
     pub latency: (Duration, Duration),
     /// The largest difference between clocks, in milliseconds.
     pub skew_ms: i64,
     /// The machine whose clock is off by up to an hour, if any.
     pub wrong_clock: Option<u8>,
-    /// The work of the clients.
+    /// The client workloads.
     pub workloads: Vec<Workload>,
     /// The faults that may happen.
     pub faults: Vec<FaultKind>,
     /// Longest pause between two faults.
     pub calm: Duration,
-    /// The time during which things go wrong.
+    /// How long faults are injected.
     pub work: Duration,
     /// Longest pause of a client between two operations.
     pub pause: Duration,
-    /// The mistake that is planted, if any.
-    pub defect: Option<Defect>,
-    /// The times after which nodes notice that a leader is gone, and make snapshots.
+    /// The injected bug, if any.
+    pub bug: Option<Bug>,
+    /// Election timeouts and snapshot intervals.
     pub timing: Timing,
-    /// The story that is told in place of random faults, if any.
+    /// The scenario to run instead of random faults, if any.
     pub scenario: Option<Scenario>,
 }
 
-/// The room for a log with large values: a run writes more than that.
+/// The log disk's capacity in runs with large values, which write more than this in total.
 const LOG_DISK_BYTES: usize = 64 << 20;
 
-/// Shorter than by default, for simulated time costs too; and few entries are kept, so that a node
-/// that was away needs a snapshot.
+/// Uses shorter timeouts than the defaults, because simulating time costs CPU. Few entries are
+/// retained, so a node that was down needs a snapshot.
 fn timing() -> Timing {
     Timing {
         heartbeat: Duration::from_millis(100),
@@ -62,13 +62,13 @@ fn timing() -> Timing {
         snapshot_every: 50,
         log_keep: 10,
         log_bytes: 4 << 20,
-        tidy: Duration::from_secs(2),
+        vacuum: Duration::from_secs(2),
         ..Timing::default()
     }
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Derives a plan from a seed.
     pub fn new(seed: u64) -> Plan {
         let mut choices = Choices::new(seed ^ 0x5eed);
         let millis = Duration::from_millis;
@@ -90,7 +90,7 @@ impl Plan {
             calm: millis([400, 1_500][choices.below(2) as usize]),
             work: millis(6_000 + choices.below(6_000)),
             pause: millis([20, 60, 150][choices.below(3) as usize]),
-            defect: None,
+            bug: None,
             timing: timing(),
             scenario: None,
             wrong_clock: None,
@@ -99,7 +99,7 @@ impl Plan {
             plan.nodes = 5;
         }
         if plan.nodes == 5 {
-            // Three replicas of each, so every node lacks some.
+            // With three replicas per shard, no node hosts every shard.
             plan.shards = [1, 2, 4, 6, 8][choices.below(5) as usize];
         }
         if choices.below(10) == 0 {
@@ -120,18 +120,18 @@ impl Plan {
         if choices.below(6) == 0 {
             plan.workloads.push(Workload::Quotas);
         }
-        // Not beside large values: to copy them again and again takes long.
+        // Skip this with large values, which are slow to copy repeatedly.
         if choices.below(10) == 0 && !plan.has_large_values() {
             plan.workloads.push(Workload::Restores);
         }
         if choices.below(10) == 0 && !plan.has_large_values() {
-            plan.workloads.push(Workload::Moments);
+            plan.workloads.push(Workload::PointInTime);
         }
         if choices.below(20) == 0 {
             plan.workloads.push(Workload::Crowd);
         }
         if choices.below(6) == 0 {
-            plan.workloads.push(Workload::Packs);
+            plan.workloads.push(Workload::Batches);
         }
         if choices.below(6) == 0 {
             plan.workloads.push(Workload::Stamps);
@@ -139,8 +139,8 @@ impl Plan {
         plan
     }
 
-    /// Lets the run tell a scenario: clients that fit, and no random faults.
-    pub fn tell(&mut self, scenario: Scenario) {
+    /// Configures the run for a scenario, with suitable clients and no random faults.
+    pub fn set_scenario(&mut self, scenario: Scenario) {
         self.scenario = Some(scenario);
         self.faults.clear();
         self.workloads = vec![Workload::Counters];
@@ -148,7 +148,8 @@ impl Plan {
             Scenario::Diverge => self.workloads.push(Workload::Bank),
             Scenario::Upgrade => {
                 self.workloads.push(Workload::Bank);
-                // Every shard is on every node, so the last old one is asked for each.
+                // Every node hosts every shard, so each shard must consult the last node that is
+                // not upgraded.
                 self.nodes = 3;
             }
             // The clients work about as long as the partitions take.
@@ -156,8 +157,9 @@ impl Plan {
                 (self.nodes, self.shards, self.work) = (5, 2, Duration::from_secs(60));
             }
             Scenario::Removal => self.work = Duration::from_secs(60),
-            // A copy asks for its original once. QUIC repeats a lost packet; the simulated network does not.
-            Scenario::Folders => (self.loss, self.work) = (0.0, Duration::from_secs(40)),
+            // A copy probes for its original only once. Unlike QUIC, the simulated network does not
+            // retransmit.
+            Scenario::Directories => (self.loss, self.work) = (0.0, Duration::from_secs(40)),
             Scenario::Replace | Scenario::Rollback => {
                 (self.nodes, self.shards) = (3, self.shards.min(3));
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(15));
@@ -184,14 +186,14 @@ impl Plan {
         if self.wrong_clock == Some(machine) { 3_600_000 } else { 100 + 2 * self.skew_ms }
     }
 
-    /// Returns true if all clocks go right, but for some milliseconds.
+    /// Returns true if all clocks are accurate to within a few milliseconds.
     pub fn has_right_clocks(&self) -> bool {
         let jumps = self.faults.contains(&FaultKind::ClockJump);
         self.wrong_clock.is_none() && self.skew_ms <= 50 && !jumps
     }
 
-    /// The times and sizes of the nodes. With large values nothing but their bytes cuts a log, for the
-    /// numbers of entries are those of production.
+    /// Returns the nodes' timeouts and size limits. With large values, entry limits match
+    /// production, so only the byte limit truncates the log.
     pub fn node_timing(&self) -> Timing {
         let Timing { snapshot_every, log_keep, .. } = Timing::default();
         match self.has_large_values() {
@@ -200,16 +202,17 @@ impl Plan {
         }
     }
 
-    /// The room on the disk of a node's log: with large values for some seconds of them, unless the states keep all
-    /// their changes and a log may be as long as its state allows.
+    /// Returns the log disk's capacity. With large values it holds a few seconds of writes, unless
+    /// all changes are retained and the log may grow with the state.
     pub fn disk_bytes(&self) -> usize {
         let is_bounded = self.has_large_values() && !self.keeps_changes();
         if is_bounded { LOG_DISK_BYTES } else { usize::MAX }
     }
 
-    /// True if clients read the change logs, which must keep all changes then.
+    /// True if clients read the change logs, which must then retain all changes.
     pub fn keeps_changes(&self) -> bool {
-        let read = [Workload::Watches, Workload::Consumers, Workload::Restores, Workload::Moments];
+        let read =
+            [Workload::Watches, Workload::Consumers, Workload::Restores, Workload::PointInTime];
         read.iter().any(|workload| self.workloads.contains(workload))
     }
 
@@ -217,8 +220,8 @@ impl Plan {
         self.workloads.contains(&Workload::Large)
     }
 
-    /// A quiet cluster of three nodes with one shard and clients that read and write registers: what
-    /// the simulator's speed is measured with.
+    /// The plan for benchmarking the simulator: three nodes, one shard, no faults and the register
+    /// workload.
     pub fn registers(seed: u64) -> Plan {
         Plan {
             seed,
@@ -234,14 +237,14 @@ impl Plan {
             calm: Duration::from_secs(1),
             work: Duration::from_secs(60),
             pause: Duration::from_millis(100),
-            defect: None,
+            bug: None,
             timing: timing(),
             scenario: None,
         }
     }
 }
 
-/// One to `most` of `all`, in the order of `all`.
+/// Picks between one and `most` items from `all`, preserving their order.
 fn some_of<T: Copy>(all: &[T], most: u64, choices: &mut Choices) -> Vec<T> {
     let wanted = 1 + choices.below(most);
     let (mut left, mut taken) = (all.len() as u64, vec![]);

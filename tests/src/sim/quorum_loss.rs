@@ -42,9 +42,9 @@ pub async fn lose_quorum(cluster: &SimCluster, trace: &Trace) {
         futures::future::join_all((0..WRITERS).map(|_| write(&client, &shared))).await;
     });
     sleep(Duration::from_secs(2)).await;
-    let mut order: Vec<u8> = (1..=cluster.founders).collect();
+    let mut order: Vec<u8> = (1..=cluster.initial_members).collect();
     order.sort_by_cached_key(|_| rand::random::<u32>());
-    // All at once, or so slowly that some disks are seconds behind the others.
+    // Stop the nodes either simultaneously or so slowly that some disks end up seconds behind.
     let between_ms = [1, 50, 2_000][rand::random_range(0..3)];
     for number in &order {
         cluster.crash(*number).await;
@@ -60,7 +60,7 @@ pub async fn lose_quorum(cluster: &SimCluster, trace: &Trace) {
     let files = Files::new(&cluster.states(1).with_file_name("rescued"), Keys::default());
     Manifest::claim(&files).expect("the directory is new");
     let functions = WasmFunctions::new(Default::default()).expect("the engine starts");
-    let scratch = files.folder().join(Manifest::SCRATCH);
+    let scratch = files.directory().join(Manifest::SCRATCH);
     let recovered = recover(&sources, &scratch, &functions, drop).await;
     let mut recovered = recovered.unwrap_or_else(|error| panic!("recovery: {error}"));
     assert!(recovered.unreadable.is_empty(), "recovery: {:?}", recovered.unreadable);

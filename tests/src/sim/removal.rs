@@ -1,12 +1,12 @@
-//! A client loses its permissions while a node is cut off that has the old access list.
+//! A client's permissions are revoked while a partitioned node still has the old access list.
 //!
 //! ```text
-//! n3 is cut off   remove guest -------------------- done   guest asks every node: each must refuse
-//! guest reads from n3 what n3 has, which may be old  |
+//! n3 is cut off   remove guest -------------------- done   every node must reject the guest
+//! guest reads possibly stale data from n3            |
 //! ```
 //!
-//! Promises several such rounds, each with a node by chance. Leaves out which permission a request needs: a table has
-//! them all (`core/tests/access`).
+//! Runs several rounds, each with a random node. Out of scope: which permission each request needs
+//! (see the table in `core/tests/access`).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -27,26 +27,26 @@ const GUEST: u8 = CLIENTS - 1;
 
 const KEY: &str = "guarded/key";
 
-/// So old an answer is good enough for the guest: a node that is cut off has one.
+/// The guest's staleness bound, large enough for a partitioned node to serve its reads.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
-/// The time that a guest with permissions may take to be served.
+/// Timeout for serving an authorized guest.
 const SERVED_WAIT: Duration = Duration::from_secs(20);
 
-/// The guest, as the story goes.
+/// The guest's state during the scenario.
 #[derive(Default)]
 struct Guest {
-    /// The time at which the guest had lost its permissions for certain.
+    /// The time by which the guest's permissions were definitely revoked.
     removed: Option<Instant>,
     served: u64,
     is_over: bool,
 }
 
 impl Guest {
-    /// Notes an answer to a request of this time.
+    /// Records that a request started at `begun` was served.
     fn note_served(&mut self, begun: Instant) {
-        let is_stranger = self.removed.is_some_and(|removed| begun > removed);
-        assert!(!is_stranger, "access: a client without permissions is served");
+        let is_unknown_peer = self.removed.is_some_and(|removed| begun > removed);
+        assert!(!is_unknown_peer, "access: a client without permissions is served");
         self.served += 1;
     }
 }
@@ -55,7 +55,7 @@ fn lock(guest: &Mutex<Guest>) -> MutexGuard<'_, Guest> {
     guest.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Removes a principal again and again while a node is cut off.
+/// Repeatedly removes a principal while a node is partitioned.
 pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let [guests, guest] = ["guests", "guest"].map(|name| Name::new(name).expect("it is a name"));
     let permissions = vec!["read:guarded/*".parse().expect("it is a permission")];
@@ -65,8 +65,8 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
     while put().await.is_err() {}
     let key = Caller::new(*client_key(GUEST).as_bytes());
     let (_, list) = super::site::insist(|| client.access()).await;
-    let founder = list.find(key).expect("the first list has all clients").clone();
-    change(client, AccessChange::RemovePrincipal { principal: founder }).await;
+    let initial_admin = list.find(key).expect("the first list has all clients").clone();
+    change(client, AccessChange::RemovePrincipal { principal: initial_admin }).await;
     let back = AccessChange::SetPrincipal {
         principal: guest.clone(),
         key: Some(key),
@@ -81,7 +81,7 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
     let reads = cluster.run_client(GUEST, options, |client| read(client, of_guest));
     for _ in 0..ROUNDS {
         must_be_served(&state).await;
-        let number = rand::random_range(1..=cluster.founders);
+        let number = rand::random_range(1..=cluster.initial_members);
         trace.event(format_args!("n{number} is cut off"));
         cut_off(cluster, number, true);
         sleep(Duration::from_millis(rand::random_range(0..3_000))).await;
@@ -103,13 +103,13 @@ async fn change(client: &Client, change: AccessChange) {
 }
 
 fn cut_off(cluster: &SimCluster, number: u8, is_cut: bool) {
-    for other in (1..=cluster.founders).filter(|other| *other != number) {
+    for other in (1..=cluster.initial_members).filter(|other| *other != number) {
         cluster.cut(number, other, is_cut);
         cluster.cut(other, number, is_cut);
     }
 }
 
-/// Reads from any node until the story is over.
+/// Reads from any node until the scenario ends.
 async fn read(client: Client, state: Arc<Mutex<Guest>>) {
     while !lock(&state).is_over {
         let begun = Instant::now();

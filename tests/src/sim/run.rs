@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 use super::addresses::CLIENTS;
 use super::cluster::SimCluster;
 use super::comeback::come_back_empty;
+use super::directories::mishandle_directories;
 use super::diverge::diverge;
 use super::faults::Attack;
-use super::folders::mishandle_folders;
 use super::hostile::attack_tenants;
 use super::invariants::{leaks, liveness, replicas};
 use super::operator::{lose_the_replacement, roll_back};
@@ -28,10 +28,10 @@ use super::site::{PATIENCE, Site};
 use super::trace::Trace;
 use super::upgrade::upgrade;
 
-/// Runs `plan` with files in `folder`.
+/// Runs `plan` with files in `directory`.
 pub async fn run(
     plan: Plan,
-    folder: &Path,
+    directory: &Path,
     components: Arc<BTreeMap<String, Bytes>>,
     trace: Trace,
 ) {
@@ -40,11 +40,12 @@ pub async fn run(
         config.send_latency = plan.latency.0..plan.latency.1;
     });
     trace.event(format_args!("{plan:?}"));
-    let cluster = SimCluster::start(&plan, &folder.join("states"), &folder.join("synced"), &trace);
+    let cluster =
+        SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
     // A change of the placement map waits 2 s for a node that is cut off.
     let attempt = if matches!(
         plan.scenario,
-        Some(Scenario::Comeback | Scenario::Folders | Scenario::Replace)
+        Some(Scenario::Comeback | Scenario::Directories | Scenario::Replace)
     ) {
         5
     } else {
@@ -68,7 +69,7 @@ pub async fn run(
         Some(Scenario::Shapes) => cut_in_every_shape(&cluster, &client, &trace).await,
         Some(Scenario::Removal) => remove_while_cut_off(&cluster, &client, &trace).await,
         Some(Scenario::Comeback) => come_back_empty(&cluster, &client, &trace).await,
-        Some(Scenario::Folders) => mishandle_folders(&cluster, &client, &trace).await,
+        Some(Scenario::Directories) => mishandle_directories(&cluster, &client, &trace).await,
         Some(Scenario::Replace) => lose_the_replacement(&cluster, &client, &trace).await,
         Some(Scenario::Rollback) => roll_back(&cluster, &client, &trace).await,
         Some(Scenario::Recovery) => lose_quorum(&cluster, &trace).await,
@@ -76,7 +77,7 @@ pub async fn run(
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {
-        config.packet_loss_rate = plan.loss.min(LOSS_MENDED_MAX);
+        config.packet_loss_rate = plan.loss.min(LOSS_HEALED_MAX);
     });
     trace.event("everything is mended");
     liveness::check(&client, plan.shards).await;
@@ -94,19 +95,18 @@ pub async fn run(
     cluster.stop().await;
 }
 
-/// The share of messages that may get lost where everything is mended: more is a fault too. With 0.3 half
-/// of a request's attempts fail, each costs a second or two, and one request in a hundred is not done
-/// within [`PATIENCE`].
-const LOSS_MENDED_MAX: f64 = 0.05;
+/// Maximum message loss after faults are healed; a higher rate is itself a fault. At 0.3, half of
+/// all attempts fail and cost a second or two each, so 1% of requests exceed [`PATIENCE`].
+const LOSS_HEALED_MAX: f64 = 0.05;
 
-/// Returns a client with much patience, for the run's own requests.
+/// Returns a client with a long timeout, for the harness's own requests.
 async fn lend_client(cluster: &SimCluster, attempt: Duration) -> Client {
     let (sender, receiver) = oneshot::channel();
     let options = Options { limit: PATIENCE, attempt };
     cluster.run_client(CLIENTS, options, |client| async move {
-        // Somebody receives it: the lender waits.
+        // This cannot fail, because the caller is waiting.
         let _ = sender.send(client);
-        // The machine must stay.
+        // Keep the machine alive.
         let (_stays, mut never) = mpsc::channel::<()>(1);
         never.recv().await;
     });

@@ -1,6 +1,6 @@
 //! The nodes that run in a simulated cluster, shared by the machines and the watchers.
 //!
-//! Leaves out how nodes start (`boot.rs`) and stop (`cluster.rs`).
+//! Out of scope: starting (`boot.rs`) and stopping (`cluster.rs`) nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,36 +9,36 @@ use aspen_core::ids::NodeId;
 use aspen_core::protocol::ReplicaStatus;
 use aspen_node::ShardedRaftNode;
 
-/// The nodes that run now, and the reasons why others do not. A clone is another handle.
+/// The running nodes, and the reasons why others halted. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct RunningNodes(Arc<Mutex<Nodes>>);
 
 /// See [`RunningNodes`].
 #[derive(Default)]
 pub struct Nodes {
-    /// By number of the machine.
+    /// Running nodes by machine number.
     pub nodes: BTreeMap<u8, Arc<ShardedRaftNode>>,
     pub logs: BTreeMap<u8, aspen_store::Log>,
-    /// The reasons of nodes that refuse to start.
+    /// The reason why each halted node refused to start.
     pub halted: BTreeMap<u8, String>,
     /// The node whose clock leaks into its results, if any: it diverges on purpose.
     pub diverging: Option<NodeId>,
 }
 
 impl RunningNodes {
-    /// Locks the nodes. Nobody may wait for anything while the lock is held.
+    /// Locks the nodes. Do not await while holding the lock.
     pub fn lock(&self) -> MutexGuard<'_, Nodes> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a node runs on machine `number`.
+    /// Records that a node is running on machine `number`.
     pub fn started(&self, number: u8, node: Arc<ShardedRaftNode>, log: aspen_store::Log) {
         let mut running = self.lock();
         running.nodes.insert(number, node);
         running.logs.insert(number, log);
     }
 
-    /// Notes that the node of machine `number` refuses to start.
+    /// Records that the node on machine `number` refused to start.
     pub fn halted(&self, number: u8, reason: String) {
         self.lock().halted.insert(number, reason);
     }

@@ -1,12 +1,11 @@
-//! The growth of throughput with the number of shards, when every replica has a core of its own.
+//! Measures how throughput scales with the number of shards when each replica has its own core.
 //!
-//! One machine cannot show it: its cores are what more shards share. Here some simulated nodes run
-//! the product's code, and what takes simulated time is stated ([`COSTS`]): applying, one entry
-//! after the other on the core of its replica; the log, one writer and one disk per node for all of
-//! its shards; the network. So this shows what of the system is shared between shards and would
-//! stand in their way: the log's writer, connections, the client's routing. Consensus, encoding and
-//! the network's CPU time cost nothing here; what they cost is `aspen-bench shards`. No claim about
-//! operations per second of any machine.
+//! A single machine cannot show this, because all shards share its cores. Instead, simulated nodes
+//! run the production code with an explicit cost model ([`COSTS`]): serial apply on each replica's
+//! core, one log writer and disk per node, and network latency. This exposes bottlenecks that
+//! shards share: the log writer, connections and client routing. Consensus, encoding and networking
+//! use no CPU time here; `aspen-bench shards` measures them. The results do not predict the
+//! throughput of any real machine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,21 +21,20 @@ use super::cluster::SimCluster;
 use super::plan::Plan;
 use super::trace::Trace;
 
-/// The parts that take simulated time.
+/// The simulated cost of each operation.
 pub struct Costs {
-    /// One entry in apply.
+    /// The cost of applying one entry.
     pub apply: Duration,
-    /// A commit of a log, whatever is in it.
+    /// The fixed cost of a log commit.
     pub commit: Duration,
-    /// One entry of it.
+    /// The cost of each entry in a log commit.
     pub log: Duration,
     pub latency: (Duration, Duration),
 }
 
-/// The costs that were measured on two real cores, a hundred times as long, because the simulator's
-/// clock counts in milliseconds: 32 us of a leader's CPU per call of a two-key transfer, apply,
-/// consensus and network together (docs/performance.md); 0.31 ms per commit of the log and 2 us per entry (redb,
-/// fdatasync).
+/// Costs measured on two real cores, scaled by 100 because the simulator's clock has millisecond
+/// resolution: 32 us of leader CPU per two-key transfer call, including apply, consensus and
+/// network (docs/performance.md); 0.31 ms per log commit and 2 us per entry (redb, fdatasync).
 pub const COSTS: Costs = Costs {
     apply: Duration::from_micros(3_200),
     commit: Duration::from_millis(31),
@@ -44,9 +42,8 @@ pub const COSTS: Costs = Costs {
     latency: (Duration::from_millis(10), Duration::from_millis(30)),
 };
 
-/// A hundred times as long, too, as far as it waits for a message or a commit. Otherwise what is
-/// sent to a follower, or by a client, would be given up and sent again while it is still being
-/// written.
+/// Message and commit timeouts are also scaled by 100. Otherwise, replication and client requests
+/// would time out and be resent while still being written.
 fn timing() -> Timing {
     let Timing { heartbeat, election, .. } = Timing::default();
     Timing { heartbeat: heartbeat * 100, election: election * 100, ..Timing::default() }
@@ -55,12 +52,12 @@ fn timing() -> Timing {
 /// Requests in flight for each shard: enough that its core never waits for work.
 pub const CLIENTS: usize = 512;
 
-/// Until leaders are spread, then until clients know them, and how long is measured then.
+/// The durations of leader balancing, client warmup and measurement.
 const SETTLING: Duration = Duration::from_secs(600);
 const WARM_UP: Duration = Duration::from_secs(30);
 const MEASURED: Duration = Duration::from_secs(20);
 
-/// Machines that the clients are on.
+/// The number of client machines.
 const MACHINES: u8 = 16;
 
 /// Returns the puts per simulated second with this many shards on this many nodes.
@@ -68,7 +65,7 @@ pub async fn measure(
     seed: u64,
     nodes: u8,
     shards: u16,
-    folder: &std::path::Path,
+    directory: &std::path::Path,
     trace: Trace,
 ) -> f64 {
     NetSim::current().update_config(|config| {
@@ -78,7 +75,8 @@ pub async fn measure(
     let mut plan = Plan::registers(seed);
     (plan.nodes, plan.shards, plan.loss) = (nodes, shards, 0.0);
     plan.timing = timing();
-    let cluster = SimCluster::start(&plan, &folder.join("states"), &folder.join("synced"), &trace);
+    let cluster =
+        SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
     while !cluster.is_founded() {
         sleep(Duration::from_millis(10)).await;
     }
@@ -105,7 +103,7 @@ pub async fn measure(
                 .map(|_| madsim::task::spawn(put(client.clone(), done.clone(), counter.clone())))
                 .collect();
             for one in all {
-                // They never end by themselves.
+                // The clients run until they are aborted.
                 let _: Result<(), _> = one.await;
             }
         });
@@ -118,7 +116,7 @@ pub async fn measure(
     count as f64 / MEASURED.as_secs_f64()
 }
 
-/// The chart: measured throughput over linear growth, as SVG that reads on light and dark ground.
+/// Plots measured throughput against linear scaling, as an SVG for light and dark backgrounds.
 pub fn chart(nodes: u8, points: &[(u16, f64)]) -> String {
     let (left, right, top, bottom) = (64.0, 560.0, 28.0, 320.0);
     let most = points.last().map_or(1.0, |(shards, _)| f64::from(*shards));
@@ -126,8 +124,8 @@ pub fn chart(nodes: u8, points: &[(u16, f64)]) -> String {
     let x = |shards: f64| left + (right - left) * shards / most;
     let y = |times: f64| bottom - (bottom - top) * times / most;
     let mut svg = String::from(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 600 380\" font-family=\"sans-serif\" \
-         font-size=\"12\" fill=\"#777\">\n",
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 600 380\" \
+         font-family=\"sans-serif\" font-size=\"12\" fill=\"#777\">\n",
     );
     let mut add = |line: String| svg.push_str(&format!("  {line}\n"));
     add(format!(

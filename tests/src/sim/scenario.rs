@@ -1,24 +1,24 @@
-//! Stories that are told in place of random faults.
+//! Scripted scenarios that run instead of random faults.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// The clock of one node leaks into the results of its functions for a while.
     Diverge,
-    /// The nodes get a newer program, one by one, and then functions get its profile.
+    /// A rolling upgrade to a newer binary, followed by a switch to its function profile.
     Upgrade,
-    /// Five voters are cut apart in every shape that leaves a majority.
+    /// Five voters are partitioned in every topology that leaves a quorum.
     Shapes,
-    /// A replica moves away and comes back empty; another member has heard of neither.
+    /// A replica moves away and returns empty, while another member misses both moves.
     Comeback,
     /// A client loses its permissions while a node is cut off.
     Removal,
-    /// Copied, removed and half-lost folders start again, and nodes change their addresses.
-    Folders,
+    /// Nodes start from copied, removed or incomplete directories, and change their addresses.
+    Directories,
     /// A node is lost, and its replacement is lost in the middle of the change.
     Replace,
     /// A node is restored from an older copy of its directory.
     Rollback,
-    /// All of five or seven nodes stop, and the data is recovered from some of their disks.
+    /// All nodes (five or seven) stop, and the data is recovered from some of their disks.
     Recovery,
     /// A principal with narrow permissions sends arbitrary requests, and is then removed.
     Hostile,
@@ -32,7 +32,7 @@ impl Scenario {
         Scenario::Shapes,
         Scenario::Comeback,
         Scenario::Removal,
-        Scenario::Folders,
+        Scenario::Directories,
         Scenario::Replace,
         Scenario::Rollback,
         Scenario::Recovery,

@@ -1,8 +1,8 @@
-//! One seed, one run: in a fresh thread of a fresh process.
+//! Runs one seed on a fresh thread in a fresh process.
 //!
-//! Fresh, because libraries draw chance once per thread or process (hash seeds, counters), and a
-//! seed found in a long sweep must do the same alone. Chance that comes from the operating system
-//! while the run lasts is madsim's.
+//! Libraries initialize hash seeds and counters once per thread or process, and a seed found in a
+//! long sweep must reproduce in isolation. During the run, madsim supplies all operating system
+//! randomness.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -15,7 +15,7 @@ use madsim::time::TimeHandle;
 use super::fault_kind::FaultKind;
 use super::trace::Trace;
 
-/// Functions run on the thread of the simulation, with nodes, clients and executor above them.
+/// Functions run on the simulation thread and share its stack with nodes, clients and the executor.
 const STACK_BYTES: usize = aspen_functions::STACK_BYTES + (48 << 20);
 
 /// The result of a run that passed.
@@ -26,9 +26,9 @@ pub struct Report {
     pub messages: u64,
     /// Faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
-    /// The time of the run by the simulated clock.
+    /// Elapsed simulated time.
     pub simulated: Duration,
-    /// The time of the run by the real clock.
+    /// Elapsed wall-clock time.
     pub real: Duration,
 }
 
@@ -42,7 +42,7 @@ where
 {
     let started = Instant::now();
     let simulation = move || {
-        // First of all in this thread: it decides the thread's hash seeds.
+        // This must run first, because it determines the thread's hash seeds.
         let runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         let trace = Trace::new(is_shown);
         let simulated = runtime.block_on(async {

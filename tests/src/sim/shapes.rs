@@ -1,14 +1,15 @@
-//! Five voters, cut apart in every shape that leaves a majority whose members all reach each other.
+//! Partitions five voters in every topology that leaves a fully connected quorum.
 //!
 //! ```text
-//! 1 --- 2 --- 3     1 led before, and reaches only the bridge 2; 5 reaches nobody.
-//!        \   /      2, 3 and 4 must elect one of them, and go on.
+//! 1 --- 2 --- 3     1 is the old leader and reaches only the bridge, 2; 5 is isolated.
+//!        \   /      2, 3 and 4 must elect a leader and make progress.
 //!   5      4
 //! ```
 //!
-//! Promises each shape once, the machines in it dealt by chance. There are 34 shapes of five machines; 20
-//! have a triangle, which is such a majority. Clients reach all machines. Leaves out links that work one way
-//! (`faults.rs`), and shapes without a triangle, in which Raft promises nothing.
+//! Runs each topology once, with machines assigned at random. Of the 34 topologies of five
+//! machines, 20 contain a triangle, which is such a quorum. Clients can reach all machines. Out of
+//! scope: one-way links (`faults.rs`) and topologies without a triangle, where Raft does not
+//! guarantee progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,14 +24,13 @@ use super::trace::Trace;
 
 const MACHINES: usize = 5;
 
-/// The time that a majority may take to elect a leader of the system group: three silences of an old
-/// leader with their elections.
+/// Timeout for electing a system group leader: three leader timeouts, each followed by an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(20);
 
-/// The links of a shape that work, each as the places of two machines, the lower first.
+/// A topology's working links, as pairs of machine positions with the lower one first.
 type Shape = BTreeSet<(usize, usize)>;
 
-/// Cuts the cluster in one shape after the other; every shard, and the system group, must go on.
+/// Applies each topology in turn. Every shard and the system group must remain available.
 pub async fn cut_in_every_shape(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let shapes = shapes();
     assert_eq!(shapes.len(), 20, "five machines have so many shapes with a triangle");
@@ -43,7 +43,7 @@ pub async fn cut_in_every_shape(cluster: &SimCluster, client: &Client, trace: &T
         liveness::check(client, cluster.shards).await;
         let led = timeout(ELECTION_WAIT, system_leads(cluster)).await;
         assert!(led.is_ok(), "liveness: nobody leads the system group with {cut:?} cut");
-        // A leader that stays, not one of a moment.
+        // The leader must be stable, not transient.
         sleep(Duration::from_millis(rand::random_range(0..3_000))).await;
         liveness::check(client, cluster.shards).await;
         set(cluster, &cut, false);
@@ -58,7 +58,7 @@ fn set(cluster: &SimCluster, links: &[(u8, u8)], is_cut: bool) {
     }
 }
 
-/// Waits until a node leads the system group, and a majority confirms it.
+/// Waits until the system group has a leader confirmed by a quorum.
 async fn system_leads(cluster: &SimCluster) {
     let leads = |node: &std::sync::Arc<aspen_node::ShardedRaftNode>| {
         let status = node.shard_status(ShardId::SYSTEM);
@@ -69,7 +69,7 @@ async fn system_leads(cluster: &SimCluster) {
     }
 }
 
-/// Returns the numbers of the machines in an order by chance.
+/// Returns the machine numbers in random order.
 fn deal() -> Vec<u8> {
     let mut left: Vec<u8> = (1..=MACHINES as u8).collect();
     let mut order = vec![];
@@ -83,8 +83,7 @@ fn pairs() -> Vec<(usize, usize)> {
     (0..MACHINES).flat_map(|a| (a + 1..MACHINES).map(move |b| (a, b))).collect()
 }
 
-/// Returns one of each kind of shapes with a triangle: two are of one kind if they differ only in the
-/// places of the machines.
+/// Returns all topologies that contain a triangle, up to isomorphism.
 fn shapes() -> BTreeSet<Shape> {
     let pairs = pairs();
     let all = (0..1u32 << pairs.len()).map(|bits| {
@@ -110,7 +109,7 @@ fn has_triangle(shape: &Shape) -> bool {
     shape.iter().any(closes)
 }
 
-/// Returns every order of the machines.
+/// Returns every permutation of the machines.
 fn orders() -> Vec<Vec<usize>> {
     let longer = |orders: Vec<Vec<usize>>| {
         let add = |order: Vec<usize>| {

@@ -1,7 +1,8 @@
-//! The place where the clients of a run work, and the clients themselves.
+//! A run's clients and their environment.
 //!
-//! Clients differ in patience: some give up before a new leader is there, so that outcomes stay unknown.
-//! Each client stops by itself once the plan's work is over. Leaves out the work: see `workloads.rs`.
+//! Clients have different timeouts. Some give up before a new leader is elected, which produces
+//! unknown outcomes. Clients stop automatically after the planned duration. Out of scope: the
+//! workloads (`workloads.rs`).
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -19,18 +20,18 @@ use super::fault_kind::FaultKind;
 use super::plan::Plan;
 use super::trace::Trace;
 
-/// The longest time that a request of the run's own client may be under way.
+/// The request timeout for the harness's own client.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Work under way.
-pub struct WorkUnderWay {
-    /// The clients; each ends by itself.
+/// A running workload.
+pub struct RunningWorkload {
+    /// The client tasks, which exit on their own.
     pub clients: Vec<JoinHandle<()>>,
-    /// Checks the results, once all clients have ended and everything is mended.
+    /// Checks the results after all clients have exited and all faults are healed.
     pub check: Box<dyn FnOnce(Client) -> BoxFuture<()>>,
 }
 
-/// The place of the work: a cluster, its plan, and everything that clients need.
+/// The workload environment: a cluster, its plan, and everything that clients need.
 pub struct Site<'a> {
     pub cluster: &'a SimCluster,
     pub plan: &'a Plan,
@@ -38,40 +39,40 @@ pub struct Site<'a> {
     pub components: Arc<BTreeMap<String, Bytes>>,
     /// The time at which clients stop.
     pub until: Instant,
-    /// Takes the events.
+    /// Records events.
     pub trace: Trace,
     next_client: Cell<u8>,
 }
 
-/// A client at work: its number, its connection, and when to stop.
+/// A running client: its number, connection and stop time.
 #[derive(Clone)]
 pub struct Worker {
     pub number: u8,
     pub client: Client,
     pub trace: Trace,
-    /// True if nothing interrupts the service of a shard.
+    /// True if the run causes no shard outages.
     pub is_steady: bool,
-    /// The most by which entry time may be ahead of true time, in milliseconds.
+    /// How far entry time may be ahead of true time, in milliseconds.
     pub ahead_ms_max: i64,
     until: Instant,
     pause: Duration,
 }
 
 impl Worker {
-    /// Waits as long as a client does between two operations; false if it is time to stop.
-    pub async fn goes_on(&self) -> bool {
+    /// Pauses between operations. Returns false if it is time to stop.
+    pub async fn continues(&self) -> bool {
         sleep(self.pause.mul_f64(rand::random_range(0.0..1.0))).await;
         Instant::now() < self.until
     }
 
-    /// Notes an event of the client.
+    /// Records a client event.
     pub fn note(&self, what: impl std::fmt::Display) {
         self.trace.event(format_args!("c{} {what}", self.number));
     }
 }
 
 impl<'a> Site<'a> {
-    /// Returns a place for clients, the first of them with number `first`.
+    /// Creates an environment whose clients are numbered from `first`.
     pub fn new(
         cluster: &'a SimCluster,
         plan: &'a Plan,
@@ -83,7 +84,7 @@ impl<'a> Site<'a> {
         Self { cluster, plan, components, until, trace, next_client: Cell::new(first) }
     }
 
-    /// Starts one client more.
+    /// Starts another client.
     pub fn client<W, F>(&self, work: W) -> JoinHandle<()>
     where
         W: FnOnce(Worker) -> F + Send + 'static,
@@ -91,7 +92,7 @@ impl<'a> Site<'a> {
     {
         let number = self.next_client.get();
         self.next_client.set(number + 1);
-        // Every third gives up before a new leader is there.
+        // Every third client times out before a new leader is elected.
         let limit = Duration::from_millis(if number % 3 == 0 { 400 } else { 10_000 });
         let attempt = limit.min(Duration::from_millis(700));
         let (trace, until, pause) = (self.trace.clone(), self.until, self.plan.pause);
@@ -100,7 +101,8 @@ impl<'a> Site<'a> {
         let is_steady = is_calm && *loss <= 0.01 && scenario.is_none();
         let drift =
             self.plan.work.as_millis() as i64 / DRIFT_STEP.as_millis() as i64 * DRIFT_MS_MAX;
-        // Of a right clock, with what entries bear, and half of the time that an answer about a clock takes.
+        // Allow for a healthy clock's error, the tolerance for entries, and half a clock probe's
+        // round trip.
         let ahead_ms_max = self.plan.clock_off_ms(0) + drift + 1_000 + 500;
         self.cluster.run_client(number, Options { limit, attempt }, move |client| async move {
             work(Worker { number, client, trace, is_steady, ahead_ms_max, until, pause }).await
@@ -108,7 +110,7 @@ impl<'a> Site<'a> {
     }
 }
 
-/// Repeats a request that the run cannot do without, until the request is done.
+/// Retries an essential request until it succeeds.
 pub async fn insist<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
     request: impl Fn() -> F,
 ) -> T {

@@ -1,8 +1,8 @@
 //! The trace of a run: its events in order, the evidence that two runs were the same.
 //!
-//! Two parts: lines that people read, each with its simulated time, and one running hash over
-//! every message that was sent, bytes and moment. The hash becomes part of the lines now and then,
-//! so that the first line that differs says roughly when two runs parted.
+//! A trace consists of human-readable lines with simulated timestamps, and a running hash of every
+//! message's bytes and send time. The hash is logged periodically, so the first differing line
+//! shows roughly when two runs diverged.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -13,7 +13,7 @@ use madsim::time::TimeHandle;
 
 use super::fault_kind::FaultKind;
 
-/// The trace of a run. A clone is another handle.
+/// The trace of a run. Clones share the same state.
 #[derive(Clone)]
 pub struct Trace {
     events: Arc<Mutex<Events>>,
@@ -39,7 +39,7 @@ impl Trace {
         Self { events: Arc::default(), is_shown }
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub fn event(&self, what: impl Display) {
         let line = format!("{:>11.6} {what}", now_us() as f64 / 1e6);
         if self.is_shown {
@@ -48,7 +48,7 @@ impl Trace {
         self.events().lines.push(line);
     }
 
-    /// Notes a message of `bytes`, a request or a reply.
+    /// Records a request or reply.
     pub fn message(&self, from: &PeerAddr, to: &PeerAddr, purpose: Purpose, bytes: &[u8]) {
         let way = format!("{} {} {} {purpose:?}", now_us(), from.addr, to.addr);
         let mut events = self.events();
@@ -57,7 +57,7 @@ impl Trace {
         events.wire = seahash::hash_seeded(way.as_bytes(), before, seahash::hash(bytes), 0, 0);
     }
 
-    /// Makes the messages so far part of the lines.
+    /// Logs the current message hash.
     pub fn checkpoint(&self) {
         let (messages, wire) = {
             let events = self.events();

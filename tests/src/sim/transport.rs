@@ -1,10 +1,10 @@
 //! The network of the simulation: [`Transport`] over madsim's messages.
 //!
-//! Keeps the promises of the trait, to the holder of the key and within the deadline, except one: a
-//! request may arrive twice, which is more than the real transport lets happen and must do no harm.
-//! A lost message, asked or answered, is found by its deadline alone, so such an error is always
-//! ambiguous. Bodies travel as they are. Admission is asked per request, which is stricter than a
-//! connection's. Leaves out connections: nothing is ever reset.
+//! Upholds the trait's authentication and deadline guarantees. Unlike the real transport, it may
+//! deliver a request twice, which must be harmless. A lost request or response is detected only by
+//! its deadline, so such errors are always ambiguous. Bodies are sent unchanged. Admission is
+//! checked per request, which is stricter than per connection. Out of scope: connections and
+//! connection resets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ pub struct SimTransport {
     trace: Trace,
 }
 
-/// A request as it travels.
+/// A request on the wire.
 #[derive(Serialize, Deserialize)]
 struct WireRequest {
     from: PeerAddr,
@@ -40,14 +40,14 @@ struct WireRequest {
     body: Bytes,
 }
 
-/// A reply as it travels.
+/// A reply on the wire.
 #[derive(Serialize, Deserialize)]
 enum WireReply {
     Answered(Bytes),
     Refused(String),
-    /// The connection ended before the answer.
+    /// The connection closed before the response.
     Dismissed,
-    /// Another key was asked for than the one that lives here.
+    /// The request was addressed to a different peer key.
     OtherPeer,
 }
 

@@ -1,14 +1,14 @@
-//! A cluster goes over to a newer program, node by node, and then to that program's profile of functions.
+//! A rolling upgrade to a newer binary, followed by a switch to its function profile.
 //!
-//! While clients work: the profile must not be switched before every node knows it, and after that a node
-//! that goes back to the older program must take itself out of service, or not start, and nothing else.
+//! Clients run throughout. The profile must not switch until every node supports it. After the
+//! switch, a downgraded node must either take itself out of service or refuse to start.
 
 use std::time::Duration;
 
 use aspen_client::{Client, RequestError};
 use aspen_core::ids::ProfileId;
 use aspen_core::protocol::ErrorReply;
-use aspen_functions::planted::NEXT_PROFILE;
+use aspen_functions::injected::NEXT_PROFILE;
 use madsim::time::{sleep, timeout};
 
 use super::cluster::SimCluster;
@@ -16,10 +16,10 @@ use super::invariants::liveness;
 use super::site::insist;
 use super::trace::Trace;
 
-/// For a node that starts, catches up and meets the first entry that it cannot apply.
+/// Long enough for a node to start, catch up and reach the first entry that it cannot apply.
 const WAIT: Duration = Duration::from_secs(30);
 
-/// Upgrades machines 1 to `machines`, and lets one of them try to go back.
+/// Upgrades machines 1 to `machines`, then tries to downgrade one of them.
 pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace: &Trace) {
     for number in 1..=machines {
         sleep(Duration::from_millis(700)).await;
@@ -33,20 +33,20 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
     until("every replica follows", || all().all(|replica| replica.profile == NEXT_PROFILE)).await;
     sleep(Duration::from_secs(1)).await;
     replace(cluster, 1, false, trace).await;
-    // Entries for every shard.
+    // Write entries to every shard.
     liveness::check(client, cluster.shards).await;
-    // As soon as it starts, or when it comes to the entry.
+    // The node fails either at startup or when it reaches the entry.
     let gives_up = || {
         let replicas = cluster.replicas(1).into_iter().filter_map(|replica| replica.failed);
-        let mut told = replicas.chain(cluster.halted().remove(&1));
-        told.any(|why| why.contains("install a newer version of Aspen"))
+        let mut reported = replicas.chain(cluster.halted().remove(&1));
+        reported.any(|why| why.contains("install a newer version of Aspen"))
     };
     until("the older program gives up", gives_up).await;
     replace(cluster, 1, true, trace).await;
     liveness::check(client, cluster.shards).await;
 }
 
-/// Starts another program on a machine.
+/// Restarts a machine with a different binary.
 async fn replace(cluster: &SimCluster, number: u8, is_newer: bool, trace: &Trace) {
     let which = if is_newer { "newer" } else { "older" };
     trace.event(format_args!("n{number} gets the {which} program"));
@@ -55,7 +55,8 @@ async fn replace(cluster: &SimCluster, number: u8, is_newer: bool, trace: &Trace
     cluster.restart(number);
 }
 
-/// Some node does not know the profile, or does not answer.
+/// Checks that the switch is rejected because a node is unreachable or does not support the
+/// profile.
 async fn refused(client: &Client) {
     match client.switch_profile(NEXT_PROFILE).await {
         Err(RequestError::Refused { refused: ErrorReply::Invalid { .. } }) => {}

@@ -1,59 +1,60 @@
-//! The kinds of work that clients of a run do.
+//! The kinds of client workloads.
 //!
-//! The order of the kinds is a part of a seed's meaning: the plan picks from [`Workload::ALL`] in that
-//! order, but for the last nine, which some plans have in addition. Leaves out the work itself: see `workloads.rs`.
+//! Reordering the kinds changes what a seed does, because the plan picks from [`Workload::ALL`] in
+//! order. The last nine are added to some plans separately. Out of scope: the implementations
+//! (`workloads.rs`).
 
-/// A kind of work.
+/// A kind of workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Workload {
     /// Single keys are read, written and deleted; the history is checked.
     Registers,
-    /// Transactions on few keys; the history is checked.
+    /// Transactions on a few keys; the history is checked.
     Transactions,
-    /// Transfers between accounts, as function and as transaction.
+    /// Transfers between accounts, using both functions and transactions.
     Bank,
-    /// Lists grow by transactions.
+    /// Transactions append to lists.
     Lists,
-    /// Counters that one client each increments, by put and by function.
+    /// Single-writer counters, incremented by puts and by functions.
     Counters,
     /// Keys with leases that are kept alive for a while.
     Leases,
     /// Components are uploaded while others call them.
     Uploads,
-    /// Reads that may be old, and must not be older.
+    /// Reads with bounded staleness.
     Stale,
-    /// As [`Self::Transactions`], on keys of all shards.
-    Across,
+    /// Like [`Self::Transactions`], with keys on all shards.
+    CrossShard,
     /// A bank whose accounts live on all shards.
     Branches,
-    /// Calls that the cluster makes by itself.
+    /// Scheduled calls.
     Schedules,
-    /// A name changes its component while it is called across shards.
+    /// An alias is repointed during cross-shard calls.
     Versions,
     /// Numbers are drawn by transactions that read the first key of a range.
     Numbers,
-    /// Values of up to 1 MiB, on disks that are small.
+    /// Values of up to 1 MiB on small disks.
     Large,
     /// Keys are written while others watch them and keep a copy.
     Watches,
-    /// Workers of a consumer count the changes of keys.
+    /// A consumer's workers count key changes.
     Consumers,
-    /// Keys come and go under a quota, on one shard and across shards.
+    /// Keys are created and deleted under a quota, on one shard and across shards.
     Quotas,
-    /// A backup follows the cluster and is killed again and again; some of its moments are restored.
+    /// A continuous backup is repeatedly killed, then restored to several points in time.
     Restores,
-    /// Reads of the past and copies up to marks are compared with a model that keeps everything.
-    Moments,
-    /// A hundred clients with one key between them count.
+    /// Historical reads and copies up to a watermark are checked against a model with full history.
+    PointInTime,
+    /// A hundred clients that share one client key increment counters.
     Crowd,
-    /// One client sends writes, conflicts and a call that panics at the same moment.
-    Packs,
+    /// One client concurrently sends writes, conflicting writes and a call that panics.
+    Batches,
     /// Calls use their revision, time and seed as keys, also across shards.
     Stamps,
 }
 
 impl Workload {
-    /// All of them.
+    /// All workloads.
     pub const ALL: [Workload; 22] = [
         Workload::Registers,
         Workload::Transactions,
@@ -63,7 +64,7 @@ impl Workload {
         Workload::Leases,
         Workload::Uploads,
         Workload::Stale,
-        Workload::Across,
+        Workload::CrossShard,
         Workload::Branches,
         Workload::Schedules,
         Workload::Versions,
@@ -73,9 +74,9 @@ impl Workload {
         Workload::Consumers,
         Workload::Quotas,
         Workload::Restores,
-        Workload::Moments,
+        Workload::PointInTime,
         Workload::Crowd,
-        Workload::Packs,
+        Workload::Batches,
         Workload::Stamps,
     ];
 }

@@ -1,7 +1,6 @@
-//! The work of clients in a run, each kind with the promise that its check holds.
+//! Client workloads, each with a check for the guarantee that it exercises.
 //!
-//! Promises to tell acknowledged, refused and unknown outcomes apart. `site.rs` has the clients that do the
-//! work.
+//! Workloads distinguish acknowledged, rejected and unknown outcomes. The clients are in `site.rs`.
 
 mod backups;
 mod bank;
@@ -13,9 +12,9 @@ mod histories;
 mod large;
 mod leases;
 mod lists;
-mod moments;
+mod point_in_time;
 mod numbers;
-mod packs;
+mod batches;
 mod quotas;
 mod restores;
 mod schedules;
@@ -27,11 +26,11 @@ mod watches;
 
 use aspen_client::Client;
 
-use super::site::{Site, WorkUnderWay};
+use super::site::{RunningWorkload, Site};
 use super::workload::Workload;
 
 impl Workload {
-    /// Writes the keys and uploads the components that must be there before the clients begin.
+    /// Writes the keys and uploads the components that the clients need before they start.
     pub async fn prepare(self, client: &Client, site: &Site<'_>) {
         match self {
             Workload::Bank => bank::prepare(client, site).await,
@@ -41,14 +40,14 @@ impl Workload {
             Workload::Schedules => schedules::prepare(client, site).await,
             Workload::Versions => versions::prepare(client, site).await,
             Workload::Quotas => quotas::prepare(client).await,
-            Workload::Packs => packs::prepare(client, site).await,
+            Workload::Batches => batches::prepare(client, site).await,
             Workload::Stamps => stamps::prepare(client, site).await,
             _ => {}
         }
     }
 
     /// Starts the clients.
-    pub fn start(self, site: &Site<'_>) -> WorkUnderWay {
+    pub fn start(self, site: &Site<'_>) -> RunningWorkload {
         match self {
             Workload::Registers => histories::start(site, histories::Kind::Registers),
             Workload::Transactions => histories::start(site, histories::Kind::Transactions),
@@ -58,16 +57,16 @@ impl Workload {
             Workload::Leases => leases::start(site),
             Workload::Uploads => uploads::start(site),
             Workload::Stale => stale::start(site),
-            Workload::Across => histories::start(site, histories::Kind::Across),
+            Workload::CrossShard => histories::start(site, histories::Kind::CrossShard),
             Workload::Branches => branches::start(site),
             Workload::Schedules => schedules::start(site),
             Workload::Versions => versions::start(site),
             Workload::Numbers => numbers::start(site),
             Workload::Quotas => quotas::start(site),
             Workload::Restores => restores::start(site),
-            Workload::Moments => moments::start(site),
+            Workload::PointInTime => point_in_time::start(site),
             Workload::Crowd => crowd::start(site),
-            Workload::Packs => packs::start(site),
+            Workload::Batches => batches::start(site),
             Workload::Stamps => stamps::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),

@@ -1,5 +1,4 @@
-//! Clients with few permissions on real clusters: all that the client library does for them, and what ends with a
-//! permission.
+//! Tests clients with limited permissions, and the effects of revocation, on real clusters.
 
 use std::time::{Duration, Instant};
 
@@ -56,12 +55,12 @@ async fn cluster_client_does_everything_within_its_keys_and_nothing_beyond() {
     admin.change_access(role(&permissions)).await.unwrap();
     let (client, _) = app(&cluster, &admin).await;
 
-    // All shards, one shard, the past, a stale answer.
+    // All shards, one shard, a historical read and a stale read.
     for number in 0..20 {
         client.put(format!("app/{number}"), "1").await.unwrap();
     }
     let range = || KeyRange::prefix("app/");
-    let consistent = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let consistent = ScanOptions { snapshot: true, ..ScanOptions::default() };
     assert_eq!(client.scan(range(), consistent).await.unwrap().len(), 20);
     client.read(["app/1"], stale(Duration::from_secs(60))).await.unwrap();
     let across = client.transaction().read("app/1", Expectation::from(1u64)).write("app/2", "2");
@@ -73,8 +72,8 @@ async fn cluster_client_does_everything_within_its_keys_and_nothing_beyond() {
     assert_eq!(client.lease(lease).await.unwrap().unwrap().keys.len(), 1);
     let options = ConsumerOptions { from: WatchFrom::Start, ..ConsumerOptions::default() };
     let mut consumer = client.consumer("worker", range(), options).unwrap();
-    let told = consumer.next().await.unwrap();
-    assert!(told.changes.iter().all(|change| change.key.as_bytes().starts_with(b"app/")));
+    let reported = consumer.next().await.unwrap();
+    assert!(reported.changes.iter().all(|change| change.key.as_bytes().starts_with(b"app/")));
     consumer.commit(client.transaction()).await.unwrap();
     consumer.close().await;
 
@@ -101,7 +100,7 @@ async fn cluster_client_without_its_principal_is_gone_from_every_node() {
     let (client, ticket) = app(&cluster, &admin).await;
     let mut watch = client.watch(KeyRange::all(), WatchOptions::default()).await.unwrap();
     let waits = tokio::spawn(async move { watch.next().await.map(|_| ()) });
-    // A node that is down hears of it when it comes back.
+    // An offline node learns of the change when it restarts.
     cluster.stop_node(2).await;
     let begun = Instant::now();
     let silent =
@@ -115,7 +114,7 @@ async fn cluster_client_without_its_principal_is_gone_from_every_node() {
     assert!(matches!(ended.unwrap(), Err(RequestError::Denied { .. })));
     cluster.start_node(2).await;
     let options = Options { limit: Duration::from_secs(3), ..Options::default() };
-    // Before the node has heard of the change, it tells addresses and its own state.
+    // Until the node learns of the change, it still returns addresses and its own status.
     if let Ok(again) = Client::connect_with(&ticket, options).await {
         assert!(again.get("a").await.is_err(), "no node serves the key");
     }
@@ -124,7 +123,7 @@ async fn cluster_client_without_its_principal_is_gone_from_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_without_majority_still_tells_an_operator_its_state_and_no_data() {
+async fn cluster_without_majority_still_reports_an_operator_its_state_and_no_data() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.client().await;
     admin.change_access(role(&["observe", "read"])).await.unwrap();
@@ -135,7 +134,7 @@ async fn cluster_without_majority_still_tells_an_operator_its_state_and_no_data(
     admin.put("a", "1").await.unwrap();
     cluster.stop_node(0).await;
     cluster.stop_node(1).await;
-    // By then the node cannot know whether the permissions are still there.
+    // By then the node cannot know whether the permissions are still valid.
     tokio::time::sleep(Duration::from_secs(11)).await;
     let status = client.status().await;
     assert_eq!(status.iter().filter(|(_, status)| status.is_ok()).count(), 1);
@@ -147,7 +146,7 @@ async fn cluster_without_majority_still_tells_an_operator_its_state_and_no_data(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_watch_tells_nothing_after_its_principal_is_over() {
+async fn cluster_watch_reports_nothing_after_its_principal_is_over() {
     let cluster = Cluster::start(1).await;
     let admin = cluster.client().await;
     admin.change_access(role(&["read"])).await.unwrap();

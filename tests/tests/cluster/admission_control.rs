@@ -1,4 +1,5 @@
-//! Admission control on real clusters: functions that take long let other requests go on, and end as well.
+//! Admission control on real clusters: slow functions do not block other requests, and still
+//! finish.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,18 +10,18 @@ use aspen_tests::cluster::{Cluster, pause};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-/// Endless loops under way all the time.
+/// The number of infinite loops kept in flight.
 const LOOPS: u64 = 12;
 
 /// Cheap calls, one after another.
 const CHEAP: u64 = 40;
 
-/// The way in which a function is asked for.
+/// How a function is invoked.
 #[derive(Clone, Copy)]
 enum How {
     Call,
     Query,
-    CallAcross,
+    CrossShardCall,
 }
 
 /// A component with one function.
@@ -38,12 +39,12 @@ async fn ask(client: &Client, how: How, name: &str, function: &str) -> Result<()
     let consistency = Consistency::Linearizable;
     match how {
         How::Call => client.call(name, function, "k", &[]).await.map(drop),
-        How::CallAcross => client.call_across(name, function, "k", &[]).await.map(drop),
+        How::CrossShardCall => client.call_across(name, function, "k", &[]).await.map(drop),
         How::Query => client.query(name, function, "k", &[], consistency).await.map(drop),
     }
 }
 
-/// Loops that have ended, and whether there shall be more.
+/// The count of finished loops, and whether to start more.
 #[derive(Default)]
 struct Loops {
     ended: AtomicU64,
@@ -55,7 +56,7 @@ impl Loops {
         self.ended.load(Ordering::SeqCst)
     }
 
-    /// Waits until more than this many have ended.
+    /// Waits until more than `than` have finished.
     async fn more(&self, than: u64) {
         while self.ended() <= than {
             pause().await;
@@ -71,7 +72,7 @@ async fn spin(client: Client, how: How, loops: Arc<Loops>) {
     }
 }
 
-/// Does cheap ones one after another while one client has endless loops under way all the time.
+/// Runs cheap calls sequentially while one client keeps infinite loops in flight.
 async fn check(how: How) {
     let cluster = Cluster::with_shards(3, 1, Timing::default()).await;
     let (client, bad) = (cluster.client().await, cluster.client().await);
@@ -85,17 +86,17 @@ async fn check(how: How) {
         spinning.spawn(spin(bad.clone(), how, loops.clone()));
     }
     loops.more(LOOPS).await;
-    // Those before it found nobody else there, and several were under way.
+    // Earlier loops had no competition, so several were in flight.
     ask(&client, how, "polite", "nod").await.unwrap();
     let before = loops.ended();
     for _ in 0..CHEAP {
         ask(&client, how, "polite", "nod").await.unwrap();
     }
-    // A cheap one finds at most one under way, and after that the door rests.
+    // A cheap call waits for at most one running loop, after which the gate pauses.
     let between = loops.ended() - before;
     assert!(between <= 2 * CHEAP, "{between} loops while {CHEAP} cheap ones");
 
-    // They go on all the time.
+    // The loops keep making progress.
     loops.more(loops.ended() + LOOPS).await;
     loops.stop.store(true, Ordering::SeqCst);
     while let Some(ended) = spinning.join_next().await {
@@ -118,5 +119,5 @@ async fn cluster_lets_few_loops_in_between_cheap_queries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_lets_few_loops_in_between_cheap_calls_across_shards() {
-    check(How::CallAcross).await;
+    check(How::CrossShardCall).await;
 }

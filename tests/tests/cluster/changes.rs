@@ -1,4 +1,5 @@
-//! Watches and reads of the past on real clusters: every change once and in order, whatever nodes stop.
+//! Tests watches and historical reads on real clusters: every change arrives once and in order,
+//! even when nodes stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,12 +20,12 @@ async fn watch(client: &Client, from: WatchFrom) -> Watch {
     client.watch(KeyRange::prefix("k"), options).await.unwrap()
 }
 
-/// Takes this many change sets.
+/// Receives `count` change sets.
 async fn take(watch: &mut Watch, count: usize) -> Vec<ChangeSet> {
     let mut sets = vec![];
     while sets.len() < count {
         let next = tokio::time::timeout(PATIENCE, watch.next()).await.expect("a change is missing");
-        // A node that stops may be asked: the watch goes on.
+        // The watch continues even if it contacts a stopping node.
         sets.extend(next);
     }
     sets
@@ -50,7 +51,7 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_watch_tells_every_change_once_while_nodes_stop() {
+async fn cluster_watch_reports_every_change_once_while_nodes_stop() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     client.put("k", "before").await.unwrap();
@@ -67,12 +68,12 @@ async fn cluster_watch_tells_every_change_once_while_nodes_stop() {
         }
         cluster.start_node(leader).await;
     }
-    let told = take(&mut now, 60).await;
-    assert_eq!(told.iter().map(value).collect::<Vec<_>>(), numbers(0..60));
-    // Another client, from the text of a token in between.
+    let reported = take(&mut now, 60).await;
+    assert_eq!(reported.iter().map(value).collect::<Vec<_>>(), numbers(0..60));
+    // Another client resumes from a serialized intermediate token.
     let (other, text) = (cluster.client().await, token.to_string());
     let mut again = watch(&other, WatchFrom::Token(text.parse().unwrap())).await;
-    assert_eq!(take(&mut again, 60).await, told);
+    assert_eq!(take(&mut again, 60).await, reported);
     assert_eq!(again.token(), now.token());
     let silence = tokio::time::timeout(Duration::from_millis(100), again.next()).await;
     assert!(silence.is_err(), "nothing more: {silence:?}");
@@ -93,23 +94,23 @@ async fn cluster_watch_of_all_shards_names_what_belongs_together() {
     };
     let TransactionOutcome::Committed(_) = all("1").commit().await.unwrap() else { panic!() };
     let mut shards = BTreeSet::new();
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let mut txns = BTreeSet::new();
-    while told.len() < keys.len() {
+    while reported.len() < keys.len() {
         let set = take(&mut watch, 1).await.remove(0);
         assert!(shards.insert(set.shard), "one change set for each shard");
-        let Cause::Across { txn } = set.cause else { panic!("{set:?}") };
+        let Cause::CrossShard { txn } = set.cause else { panic!("{set:?}") };
         txns.insert(txn.to_string());
-        told.extend(set.changes.into_iter().map(|change| change.key.to_string()));
+        reported.extend(set.changes.into_iter().map(|change| change.key.to_string()));
     }
     assert!(shards.len() > 1 && txns.len() == 1, "{shards:?} {txns:?}");
     client.close().await;
     cluster.stop().await;
 }
 
-/// Reads of then are compared with what was read then.
+/// Compares historical reads with the reads made at the time.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_reads_the_past_until_it_is_forgotten() {
+async fn cluster_reads_history_until_it_is_forgotten() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let mut then = BTreeMap::new();
@@ -137,7 +138,7 @@ async fn cluster_reads_the_past_until_it_is_forgotten() {
     let early = At::Time(aspen_client::Timestamp::new(kept[0].time.get() - 1));
     assert_eq!(client.get_at("k", early).await.unwrap(), None);
 
-    // Before the horizon everything is refused, never answered wrongly.
+    // Requests before the horizon are rejected rather than given wrong results.
     let token = watch(&client, WatchFrom::Start).await.token();
     let shard = ShardId::new(0);
     client.retain(Retention { ms: 0, ..Retention::default() }).await.unwrap();
@@ -160,7 +161,7 @@ async fn cluster_reads_the_past_until_it_is_forgotten() {
 
 const ACCOUNTS: u64 = 6;
 
-/// Of each of three payers.
+/// Payments by each of the three payers.
 const PAYMENTS: u64 = 15;
 
 fn account(number: u64) -> String {
@@ -189,10 +190,10 @@ async fn pay(client: &Client, payer: u64) {
     }
 }
 
-/// Money moves between shards while the changes are followed. At every moment of which the changes tell, a scan finds
-/// the keys as the changes made them, and as much money as there is.
+/// Money moves between shards during a watch. At every reported timestamp, a scan must match the
+/// changes and show the correct total.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scans_of_the_past_are_of_one_moment_on_all_shards() {
+async fn cluster_historical_scans_are_of_one_point_in_time_on_all_shards() {
     let cluster = Cluster::with_shards(3, 4, Timing::default()).await;
     let client = cluster.client().await;
     let open = |chain: ClientTransaction, number| chain.write(account(number), "100");
@@ -237,7 +238,7 @@ async fn cluster_scans_of_the_past_are_of_one_moment_on_all_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_past_that_is_no_moment_is_refused() {
+async fn cluster_historical_read_that_is_no_moment_is_refused() {
     let cluster = Cluster::with_shards(1, 4, Timing::default()).await;
     let client = cluster.client().await;
     client.put("k0", "1").await.unwrap();
@@ -247,7 +248,7 @@ async fn cluster_past_that_is_no_moment_is_refused() {
     };
     assert!(scan(At::Revision(Revision::new(1))).await.contains("give a time"));
     let tomorrow = Timestamp::new(u64::MAX / 2);
-    assert_eq!(scan(At::Time(tomorrow)).await, "that moment has not come yet");
+    assert_eq!(scan(At::Time(tomorrow)).await, "that timestamp is in the future");
     let shard = aspen_core::placement::ShardRouter::new(4).unwrap().shard(b"k0");
     let never = client.get_at("k0", At::Revision(Revision::new(u64::MAX))).await.unwrap_err();
     assert!(never.to_string().starts_with(&format!("{shard} is at r")), "{never}");
@@ -255,9 +256,9 @@ async fn cluster_past_that_is_no_moment_is_refused() {
     cluster.stop().await;
 }
 
-/// Many wait for changes of one shard: apply wakes one, and each wakes the next.
+/// Many watchers wait on one shard: apply wakes the first, and each wakes the next.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_watchers_of_one_shard_are_all_told() {
+async fn cluster_watchers_of_one_shard_are_all_notified() {
     const WATCHERS: usize = 300;
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
@@ -269,8 +270,8 @@ async fn cluster_watchers_of_one_shard_are_all_told() {
         client.put("k", number).await.unwrap();
     }
     let all = watches.iter_mut().map(async |watch| {
-        let told = take(watch, 5).await;
-        assert_eq!(told.iter().map(value).collect::<Vec<_>>(), numbers(0..5));
+        let reported = take(watch, 5).await;
+        assert_eq!(reported.iter().map(value).collect::<Vec<_>>(), numbers(0..5));
     });
     futures::future::join_all(all).await;
     drop(watches);
@@ -279,9 +280,9 @@ async fn cluster_watchers_of_one_shard_are_all_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_past_is_refused_where_values_are_not_kept_or_too_many() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = aspen_node::open(folder.path()).await.unwrap();
+async fn cluster_historical_read_is_refused_where_values_are_not_kept_or_too_many() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = aspen_node::open(directory.path()).await.unwrap();
     let client = store.client();
     client.retain(Retention { bytes: 1 << 30, ..Retention::default() }).await.unwrap();
     let many = (0..65).map(|number| format!("many/{number}"));

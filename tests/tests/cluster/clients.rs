@@ -1,8 +1,8 @@
-//! Every kind of request from every kind of client: in the node's process, over IPv4 and over IPv6, as an
-//! administrator and with few permissions.
+//! Every kind of request from every kind of client: in the node's process, over IPv4 and over IPv6,
+//! as an administrator and with few permissions.
 //!
-//! Promises that all get the same kind of answer, or the permission that they lack, and that the node serves
-//! afterwards. Leaves out the content of the answers, and the permissions of each command
+//! Checks that every client gets the same kind of response or a permission error, and that the node
+//! remains available. Out of scope: response contents and per-command permissions
 //! (`host/core/tests/access`).
 
 use std::collections::BTreeSet;
@@ -35,10 +35,10 @@ use aspen_tests::cluster::{from_node, pause, to_node};
 const CLUSTER: u128 = 1;
 const SHARD: ShardId = ShardId::new(0);
 
-/// The time for an answer: far above what a slow machine needs.
+/// Response timeout, generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The most times that a request is sent to a node that is not ready.
+/// Maximum attempts to send a request to a node that is not ready.
 const TRIES_MAX: usize = 200;
 
 fn name(text: &str) -> Name {
@@ -49,7 +49,8 @@ fn permissions() -> [Permission; 2] {
     ["read:app/*", "write:app/*"].map(|text| text.parse().unwrap())
 }
 
-/// Requests about keys and calls. Session, view and component do not exist, so a repeat finds the same state.
+/// Key and call requests. The session, view and component do not exist, so a retry sees the same
+/// state.
 fn about_keys() -> Vec<Request> {
     let (shard, consistency) = (SHARD, Consistency::Linearizable);
     let request = RequestId { session: SessionId::new(1 << 20), sequence: 2, acknowledged: 1 };
@@ -96,18 +97,18 @@ fn about_keys() -> Vec<Request> {
             consistency,
         }),
         Request::OpenView { shard, range: range.clone() },
-        Request::OpenPast { shard, range: range.clone(), at },
+        Request::OpenHistorical { shard, range: range.clone(), at },
         Request::Passed { shard, range, time: Timestamp::new(1) },
         Request::CloseView { view: ViewId::new(3) },
-        Request::Across { shard, request, transact },
-        Request::CallAcross { shard, request, call },
+        Request::CrossShard { shard, request, transact },
+        Request::CrossShardCall { shard, request, call },
         Request::Query(query.clone()),
-        Request::QueryPast { query, at },
+        Request::QueryHistorical { query, at },
         Request::Note { shard, request },
     ]
 }
 
-/// All other kinds of request. None changes the answer to its repeat.
+/// All other request kinds. Each returns the same response when repeated.
 fn about_the_cluster() -> Vec<Request> {
     let (shard, component) = (SHARD, ComponentHash::new([7; 32]));
     let signature = Signature { component, publisher: Caller::new([7; 32]), bytes: "s".into() };
@@ -138,7 +139,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::CatalogLog { shard, after: Default::default() },
         Request::Policy,
         Request::SwitchProfile { shard, profile: ProfileId::FIRST },
-        Request::Rehearse { shard, revision: Revision::new(1), component },
+        Request::ReplayCall { shard, revision: Revision::new(1), component },
         Request::Lease { shard, lease: LeaseId::new(1) },
         Request::Leases { shard, after: LeaseId::new(1) },
         Request::ChangeLog { shard },
@@ -151,9 +152,9 @@ fn about_the_cluster() -> Vec<Request> {
 fn every_kind() -> Vec<Request> {
     let requests: Vec<Request> = about_keys().into_iter().chain(about_the_cluster()).collect();
     let kinds: BTreeSet<u8> = requests.iter().map(|request| encode(request)[1]).collect();
-    // Without its fields a kind that exists ends too early; any other number fails as 127 does.
-    let form = encode(&Request::Cluster)[0];
-    let error = |kind: u8| format!("{:?}", decode::<Request>(&[form, kind]).err());
+    // A valid kind without its fields fails as truncated; any other number fails like 127.
+    let format = encode(&Request::Cluster)[0];
+    let error = |kind: u8| format!("{:?}", decode::<Request>(&[format, kind]).err());
     let known: BTreeSet<u8> = (0..127).filter(|kind| error(*kind) != error(127)).collect();
     assert_eq!(kinds, known, "a kind of request is not in the tables");
     requests
@@ -166,7 +167,7 @@ async fn node_at(dir: &Path, ip: IpAddr, admin: &Secret) -> Server {
     let mut identity = bound.identity(CLUSTER, id, 1);
     identity.peers = vec![address];
     identity.clients.push(admin.public());
-    bound.folder().create(&identity).unwrap();
+    bound.directory().create(&identity).unwrap();
     let server = bound.serve(Timing::default()).await.unwrap();
     server.node().initialize(&[(id, address)]).await.unwrap();
     server.node().founded().await;
@@ -178,7 +179,7 @@ async fn connect(server: &Server, secret: &Secret) -> Client {
     Client::connect_with(&ticket, Options::default()).await.unwrap()
 }
 
-/// Returns a new key that has the few permissions.
+/// Returns a new key with restricted permissions.
 async fn let_in(admin: &Client) -> Secret {
     let role = AccessChange::SetRole { role: name("app"), permissions: permissions().into() };
     admin.change_access(role).await.unwrap();
@@ -190,7 +191,7 @@ async fn let_in(admin: &Client) -> Secret {
     secret
 }
 
-/// Asks over a socket, or without one as the client in the node's process does.
+/// Sends a request over a socket, or directly like the in-process client.
 async fn ask(server: &Server, socket: Option<&IrohTransport>, request: &Request) -> Response {
     let (node, mut tries) = (server.address(), 0);
     loop {

@@ -1,4 +1,4 @@
-//! Consumers on real clusters: each change has its effects once, whichever workers are killed or stand still.
+//! Tests that consumers process each change exactly once, even if workers are killed or stall.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn orders(client: &Client, takeover: Duration) -> Consumer {
     client.consumer("orders", KeyRange::all(), options(takeover)).unwrap()
 }
 
-/// Counts orders and their sum, for ever.
+/// Counts and sums orders indefinitely.
 async fn work(client: Client) -> Result<(), ConsumerError> {
     let mut consumer = orders(&client, Duration::from_millis(300));
     loop {
@@ -33,7 +33,7 @@ async fn work(client: Client) -> Result<(), ConsumerError> {
             let sum = seen.as_ref().map_or(0, |seen| parse(seen.value.as_bytes()));
             effects = effects.read("sum", &seen).write("sum", (sum + number).to_string());
         }
-        // A conflict would be another worker's doing, and is an error then.
+        // Only another worker could cause a conflict, which is reported as an error.
         let done = consumer.commit(effects).await?;
         assert!(matches!(done, TransactionOutcome::Committed(_)), "{done:?}");
     }
@@ -43,7 +43,8 @@ fn parse(text: &[u8]) -> u32 {
     std::str::from_utf8(text).unwrap().parse().unwrap()
 }
 
-/// Workers are killed in the middle of their work, and nodes stop. The cursor and the sum live on different shards.
+/// Workers are killed in the middle of their work, and nodes stop. The cursor and the sum live on
+/// different shards.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_consumer_acts_on_each_change_once_while_workers_are_killed() {
     let mut cluster = Cluster::with_shards(3, 4, Timing::default()).await;
@@ -69,7 +70,7 @@ async fn cluster_consumer_acts_on_each_change_once_while_workers_are_killed() {
     while sum != all {
         assert!(sum < all, "{sum} of {all}: an order was counted twice");
         tokio::time::sleep(Duration::from_millis(50)).await;
-        // A worker that met an error is replaced by the next one.
+        // A failed worker is replaced by a new one.
         if workers.iter().all(|worker| worker.is_finished()) {
             tokio::spawn(work(client.clone()));
         }
@@ -85,17 +86,18 @@ async fn cluster_consumer_that_stood_still_commits_nothing() {
     let (client, other) = (cluster.client().await, cluster.client().await);
     client.put("order/1", "new").await.unwrap();
     let mut slow = orders(&client, Duration::from_secs(1));
-    let told = slow.next().await.unwrap();
-    // A client that is closed keeps no lease alive, as a process that stands still.
+    let reported = slow.next().await.unwrap();
+    // A closed client stops renewing its lease, like a stalled process.
     client.close().await;
     let mut next = orders(&other, Duration::from_secs(1));
-    assert_eq!(next.next().await.unwrap(), told);
+    assert_eq!(next.next().await.unwrap(), reported);
     let again = cluster.client().await;
     let error = slow.commit(again.transaction().write("effect", "slow")).await.unwrap_err();
     assert!(matches!(error, ConsumerError::TakenOver), "{error}");
     next.commit(other.transaction().write("effect", "next")).await.unwrap();
 
-    // After a conflict of its own a worker is told the same again, or commits other effects at once.
+    // After a conflict, a worker either receives the same changes again or immediately commits
+    // different effects.
     let effect = next.next().await.unwrap();
     assert_eq!(effect.changes[0].key.to_string(), "effect");
     for _ in 0..2 {

@@ -1,9 +1,9 @@
-//! A replica that computes something else than the others: found at the entry, out of service,
-//! repaired; and never found where nothing differs.
+//! Tests that a divergent replica is detected at the exact entry, taken out of service and
+//! repaired, with no false positives.
 //!
-//! The difference is made in the state file of a stopped node: a key with another version. The next
-//! write to that key then has another outcome there than on the others, as a failing memory or a
-//! nondeterministic build would cause it.
+//! The test changes a key's version in the state file of a stopped node. The next write to that key
+//! then has a different outcome on that replica, as it might with faulty memory or a
+//! nondeterministic build.
 
 use std::hash::Hasher;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ const TIMING: fn() -> Timing = || Timing {
     ..Timing::default()
 };
 
-/// The time that anything may take: far above what a slow machine needs.
+/// Timeout for any step, generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn status(cluster: &Cluster, node: usize) -> ReplicaStatus {
@@ -48,15 +48,15 @@ async fn fill(client: &Client, writes: u64) {
 
 /// A file of a stopped node's shard.
 fn file(cluster: &Cluster, node: usize, name: impl Fn(&str) -> bool) -> Option<PathBuf> {
-    let folder = cluster.folder(node).join("shard-0");
-    let mut paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let directory = cluster.directory(node).join("shard-0");
+    let mut paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     paths.find(|path| name(path.file_name().unwrap().to_str().unwrap()))
 }
 
 /// The key that the states disagree on.
 const KEY: &[u8] = b"odd";
 
-/// Lets the state of a node differ in what [`KEY`] is.
+/// Changes [`KEY`] in one node's state.
 async fn tamper(cluster: &mut Cluster, node: usize) {
     cluster.stop_node(node).await;
     let is_state = |name: &str| name.starts_with("state-") && name.ends_with(".db");
@@ -69,7 +69,7 @@ async fn tamper(cluster: &mut Cluster, node: usize) {
     };
     let (value, mut numbers) = state.query_row(&sql, [KEY], row).unwrap();
     numbers[0] += 5;
-    // The wrong row must look right, else the replica finds it by itself.
+    // The row needs a valid checksum, or the replica would detect it locally.
     let mut sum = seahash::SeaHasher::default();
     for blob in [KEY, &value] {
         sum.write_u64(blob.len() as u64);
@@ -84,7 +84,7 @@ async fn tamper(cluster: &mut Cluster, node: usize) {
     cluster.equal_digests().await;
 }
 
-/// Moves the lead to a node.
+/// Transfers leadership to a node.
 async fn lead(cluster: &mut Cluster, node: usize) {
     loop {
         let leader = cluster.leader().await;
@@ -98,7 +98,7 @@ async fn lead(cluster: &mut Cluster, node: usize) {
     }
 }
 
-/// Asks one node for key "odd", and returns the node's own answer.
+/// Reads key "odd" from one node and returns that node's response.
 async fn ask(cluster: &Cluster, node: usize, consistency: Consistency) -> Response {
     let ticket: Ticket = cluster.ticket().parse().unwrap();
     let (secret, bind) = (ticket.secret().unwrap().clone(), ([127, 0, 0, 1], 0).into());
@@ -111,14 +111,14 @@ async fn ask(cluster: &Cluster, node: usize, consistency: Consistency) -> Respon
     from_node(&asked.unwrap())
 }
 
-/// Node 0 diverges, leading or not; its local snapshot is usable for the repair or not.
+/// Node 0 diverges as leader or follower, with or without a local snapshot usable for repair.
 async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     let mut cluster = Cluster::with_timing(3, TIMING()).await;
     let client = cluster.client().await;
     client.put("odd", "1").await.unwrap();
     fill(&client, 200).await;
     cluster.equal_digests().await;
-    // One that is fresh: the next is made after the victim is found.
+    // Use a fresh snapshot, so that the next is taken after the divergence is detected.
     let age = |status: ReplicaStatus| status.last.get() - status.snapshot.get();
     while age(status(&cluster, 0)) > 15 {
         fill(&client, 1).await;
@@ -139,7 +139,7 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     assert!(failed.starts_with(&found), "{failed}, not {found}");
     assert!(failed.contains("2 of 3 replicas have"), "{failed}");
 
-    // The others go on, as far as beyond what the victim's log could fill in.
+    // The others advance beyond what the victim could recover from its log.
     let goal = status(&cluster, 1).last.get() + 300;
     while [1, 2].iter().any(|node| status(&cluster, *node).snapshot.get() < goal) {
         fill(&client, 40).await;
@@ -150,7 +150,7 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     })
     .await;
 
-    // The victim serves nothing, and says why.
+    // The diverged replica rejects all reads and reports why.
     for consistency in [Consistency::Linearizable, stale(PATIENCE)] {
         let answer = ask(&cluster, 0, consistency).await;
         let Response::Error(ErrorReply::Failed { reason }) = answer else { panic!("{answer:?}") };
@@ -185,7 +185,8 @@ async fn cluster_divergence_of_a_leader_is_repaired_from_another_replica() {
     diverges_and_is_repaired(true, false).await;
 }
 
-/// The leader's snapshots would make the follower as wrong as the leader, and the two a majority.
+/// The leader's snapshots would spread the divergence to the follower, and the two would form a
+/// quorum.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_divergence_of_a_leader_does_not_reach_a_follower_that_was_away() {
     let mut cluster = Cluster::with_timing(3, TIMING()).await;
@@ -197,13 +198,13 @@ async fn cluster_divergence_of_a_leader_does_not_reach_a_follower_that_was_away(
     cluster.stop_node(2).await;
     client.put("odd", "2").await.unwrap();
     let before = status(&cluster, 0).last;
-    // As many entries as several snapshots need.
+    // Enough entries for several snapshots.
     fill(&client, 400).await;
     until("both warn", || [0, 1].iter().all(|n| status(&cluster, *n).warning.is_some())).await;
     for node in [0, 1] {
         assert!(status(&cluster, node).snapshot <= before, "a state in doubt is no snapshot");
     }
-    // Without the replica that is right, too, the one that was away computes for itself.
+    // Stop the correct replica too; the returning one still computes its own state.
     cluster.stop_node(1).await;
     cluster.start_node(2).await;
     until("the two differ", || [0, 2].iter().all(|n| status(&cluster, *n).warning.is_some())).await;
@@ -245,8 +246,8 @@ async fn cluster_divergence_stops_one_shard_of_a_node_and_no_other() {
     cluster.stop().await;
 }
 
-/// Nobody compared while it happened, and a restart forgets the digests: the entry is not known any
-/// more, that there is a difference still is.
+/// No comparison ran at the time, and a restart discards the digests. The divergence is still
+/// detected, but its entry is unknown.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_divergence_of_long_ago_is_found_and_repaired_from_the_log() {
     let never = Duration::from_secs(3600);
@@ -289,7 +290,7 @@ async fn cluster_divergence_of_two_replicas_is_reported_and_nobody_stops() {
     until("both warn", warned).await;
     let warning = status(&cluster, 1).warning.unwrap();
     assert!(warning.starts_with("differs from n1 at entry "), "{warning}");
-    assert!(warning.ends_with("no majority of 2 voters tells who is right"), "{warning}");
+    assert!(warning.ends_with("no majority of 2 voters agrees on one state"), "{warning}");
     fill(&client, 40).await;
     assert_eq!([0, 1].map(|node| status(&cluster, node).failed), [None, None]);
     client.close().await;
@@ -316,7 +317,7 @@ async fn cluster_divergence_is_not_seen_in_replicas_that_lag_or_restart() {
     for round in 0..6 {
         let node = if round % 2 == 0 { cluster.leader().await } else { round / 2 };
         cluster.stop_node(node).await;
-        // Every second time so long that it comes back by snapshot.
+        // Every other outage is long enough to require a snapshot.
         let last = cluster.servers.iter().flatten().next().unwrap().node();
         let last = || last.shard_status(ShardId::new(0)).unwrap().last.get();
         let goal = last() + if round % 2 == 0 { 20 } else { 250 };

@@ -1,4 +1,4 @@
-//! A real cluster under concurrent clients, and whether what they saw is strictly serializable.
+//! Checks that concurrent clients of a real cluster observe a strictly serializable history.
 //!
 //! Nodes stop gracefully here, in this process; `host/aspen/tests/attacks` kills real ones.
 
@@ -8,9 +8,9 @@ use aspen_tests::cluster::Cluster;
 use aspen_tests::load::{Load, must_be_good};
 
 const CLIENTS: u64 = 6;
-/// Steps of all clients together between two events.
+/// Total client steps between two events.
 const STEPS: usize = 180;
-/// Steps that are waited for while nothing can commit: only those who give up soon make any.
+/// Steps to wait for without a quorum, when only clients with short timeouts complete any.
 const STEPS_WITHOUT_MAJORITY: usize = 8;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -24,7 +24,7 @@ async fn cluster_history_is_strictly_serializable_while_nodes_restart() {
     load.steps(STEPS).await;
     cluster.start_node(leader).await;
     load.steps(STEPS).await;
-    // The leader and one more: what is under way now, nobody is told of.
+    // Stop the leader and one more node, so that in-flight requests get no response.
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
     cluster.stop_node(other).await;

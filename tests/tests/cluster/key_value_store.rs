@@ -1,5 +1,4 @@
-//! One interface: the same code works with a cluster's client, with a node of it in this process, and
-//! with a node that is alone.
+//! The same code works with a remote client, an embedded cluster member and a standalone node.
 
 use aspen_client::{KeyRange, KeyValueStore, ScanOptions, Transact, Val, Value, WriteOp};
 use aspen_core::key::Key;
@@ -15,7 +14,7 @@ async fn use_it(store: &impl KeyValueStore, name: &str) {
     }
     assert_eq!(store.get(&key(3)).await.unwrap().unwrap().value.as_bytes(), b"1");
     assert_eq!(store.get(&key(99)).await.unwrap(), None);
-    // Twenty keys without a tag live on all the shards there are.
+    // Twenty untagged keys cover all shards.
     let set = |n| WriteOp::set(Key::new(key(n)).unwrap(), Value::try_from("2").unwrap());
     let all = Transact::writes((0..20).map(set));
     assert_eq!(store.write(all).await.unwrap().results.len(), 20);

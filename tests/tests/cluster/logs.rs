@@ -1,4 +1,5 @@
-//! The notes that calls log, and their figures, on real clusters: each call once, also when the lead goes.
+//! Tests call logs and metrics on real clusters. Each call is recorded once, even across leader
+//! changes.
 
 use aspen_client::{CallEndKind, CallError, CallNote, Client, GuestFault, LogPosition};
 use aspen_core::ids::ShardId;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 
 const SHARDS: u16 = 2;
 
-/// A component that logs `hello` in `say` and `fail`, of which the second one then panics.
+/// A component whose `say` and `fail` both log `hello`; `fail` then panics.
 fn talker() -> Bytes {
     let text = r#"(component
         (import "aspen:function/context@0.1.0" (instance $context
@@ -42,7 +43,7 @@ async fn call(client: &Client, function: &str, key: &str) -> Result<(), CallErro
     client.call("talker", function, key, &[]).await.map(|_| ())
 }
 
-/// Checks that a failed call tells its caller what it logged.
+/// Checks that a failed call returns its log to the caller.
 fn must_have_failed(failed: &CallError) {
     let CallError::Faulted { fault: GuestFault::Unreachable, log, .. } = failed else {
         panic!("{failed}")
@@ -83,7 +84,7 @@ async fn cluster_logs_have_each_call_once_also_when_the_lead_goes() {
     let first = (notes[0].component, notes[0].caller);
     assert_eq!(client.logs(None, &mut position).await.unwrap(), []);
 
-    // Each replica has them, by the same entries: the next leader goes on, and repeats nothing.
+    // Every replica has the same records, so the next leader continues without duplicates.
     for key in &keys {
         call(&client, "say", key).await.unwrap();
     }
@@ -95,7 +96,7 @@ async fn cluster_logs_have_each_call_once_also_when_the_lead_goes() {
     assert_eq!(all, [notes, after].concat());
     assert_eq!(client.logs(Some("other"), &mut LogPosition::default()).await.unwrap(), []);
 
-    // A call across shards is in the log of the shard that decides it, also for the next leader.
+    // A cross-shard call is logged on its coordinator shard, even after a leader change.
     client.call_across("talker", "say", &keys[1], &[]).await.unwrap();
     let failed = client.call_across("talker", "fail", &keys[1], &[]).await.unwrap_err();
     must_have_failed(&failed);

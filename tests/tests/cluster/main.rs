@@ -1,12 +1,12 @@
-//! Real clusters over iroh, in this process: a module for each thing that they promise.
+//! Tests on real in-process clusters over iroh, with one module per guarantee.
 //!
-//! One program, because each that links a node takes a minute of building. Clusters of processes, which can
-//! be killed, are in `host/aspen/tests`.
+//! They share one binary, because each binary that links a node takes a minute to build. Tests that
+//! kill real processes are in `host/aspen/tests`.
 
 #![cfg(not(madsim))]
 
 mod access;
-mod across;
+mod cross_shard;
 mod admission_control;
 mod changes;
 mod clients;
@@ -22,7 +22,7 @@ mod placement;
 mod query;
 mod ranges;
 mod replay;
-mod room;
+mod space;
 mod scan;
 mod schedules;
 mod shards;

@@ -1,4 +1,4 @@
-//! Real clusters over iroh: what clients are promised, through restarts and bad input.
+//! Tests client guarantees on real clusters over iroh, under restarts and invalid input.
 
 use std::net::UdpSocket;
 use std::sync::Arc;
@@ -150,8 +150,8 @@ async fn cluster_follower_that_was_away_catches_up_by_snapshot() {
     client.put("before", "1").await.unwrap();
     let away = (cluster.leader().await + 1) % 3;
     cluster.stop_node(away).await;
-    // Until the others have no log of what it missed: the leader keeps it for as long as it waits
-    // for an answer from the one that went, and snapshots are made while writes go on.
+    // Write until the others have purged the entries that it missed. The leader retains them while
+    // waiting for the stopped node, and snapshots need ongoing writes.
     let status = |server: &Server| server.node().shard_status(Default::default()).unwrap();
     let mut n = 0;
     while cluster.servers.iter().flatten().any(|server| status(server).first.get() <= 300) {
@@ -180,9 +180,9 @@ async fn cluster_follower_that_was_away_catches_up_by_snapshot() {
 async fn cluster_unknown_client_is_refused_with_the_reason() {
     let cluster = Cluster::start(1).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
-    let stranger = Secret::generate();
-    let key = stranger.public();
-    let forged = Ticket::new(ticket.cluster(), ticket.nodes().to_vec(), Some(stranger)).unwrap();
+    let outsider = Secret::generate();
+    let key = outsider.public();
+    let forged = Ticket::new(ticket.cluster(), ticket.nodes().to_vec(), Some(outsider)).unwrap();
     let refused = Client::connect_with(&forged, Options::default()).await.err().unwrap();
     let ConnectError::Request { source: RequestError::Denied { reason } } = refused else {
         panic!("{refused}")
@@ -197,7 +197,7 @@ async fn cluster_unknown_client_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_oversized_requests_are_refused_and_others_go_on() {
+async fn cluster_oversized_requests_are_refused_and_others_continue() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let message = |error: WriteError| error.to_string();
@@ -340,7 +340,7 @@ async fn cluster_garbage_on_the_socket_harms_nobody() {
 async fn cluster_is_found_behind_many_dead_nodes_of_a_ticket() {
     let cluster = Cluster::start(1).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
-    // A dead node answers after a second and a half: one after the other would take 20 s.
+    // A dead node times out after 1.5 s, so trying them sequentially would take 20 s.
     let dead = || PeerAddr { id: Secret::generate().public(), ..ticket.nodes()[0] };
     let mut nodes: Vec<PeerAddr> = (0..15).map(|_| dead()).collect();
     nodes.extend(ticket.nodes());
@@ -362,15 +362,15 @@ async fn cluster_node_joins_votes_and_leaves() {
     client.put("before", "1").await.unwrap();
     let mut joined = vec![];
     for n in 2..=3u64 {
-        let folder = dir.path().join(n.to_string());
-        let server = join::join(&folder, any, &ticket).await.unwrap();
+        let directory = dir.path().join(n.to_string());
+        let server = join::join(&directory, any, &ticket).await.unwrap();
         assert_eq!(server.node().id(), NodeId::new(n));
         join::wait_for_replicas(&ticket, server.node().id()).await.unwrap();
         joined.push(server);
     }
     let placement = client.cluster().await.unwrap().placement;
     assert_eq!(placement.shards[0].now.len(), 3);
-    // Two of three go on without the first.
+    // The remaining two nodes continue without the first.
     first.stop().await;
     client.put("without the first", "1").await.unwrap();
     let refused = client.remove_node(NodeId::new(2)).await.unwrap_err();
@@ -394,10 +394,10 @@ async fn cluster_node_joins_votes_and_leaves() {
     }
 }
 
-/// A node that was away knows neither the members that came meanwhile nor the leader among them.
+/// A node that was offline does not know the members that joined since, including the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_node_that_was_away_follows_a_leader_that_joined_meanwhile() {
-    // A node that starts again must not win the lead back.
+    // A restarted node must not regain leadership.
     let timing = Timing { election: Duration::from_secs(2), ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;
@@ -406,10 +406,10 @@ async fn cluster_node_that_was_away_follows_a_leader_that_joined_meanwhile() {
     cluster.stop_node(2).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
     let any = ([127, 0, 0, 1], 0).into();
-    let joined = join::join(&cluster.folder(3), any, &ticket).await.unwrap();
+    let joined = join::join(&cluster.directory(3), any, &ticket).await.unwrap();
     join::wait_for_replicas(&ticket, joined.node().id()).await.unwrap();
     cluster.servers.push(Some(joined));
-    // Of the two that are left, one hands the lead over to the other when it stops.
+    // One of the two remaining nodes transfers leadership to the other when it stops.
     client.force_remove_node(NodeId::new(1)).await.unwrap();
     let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&NodeId::new(1));
     client.settle(is_gone).await.unwrap();

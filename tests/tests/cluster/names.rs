@@ -1,4 +1,4 @@
-//! The life of components on real clusters: names that go forward, back and away, and pinned hashes.
+//! Tests the component lifecycle: updating, rolling back and removing aliases, and pinning hashes.
 
 use aspen_client::{CallError, Client, ProfileId, Refusal, RequestError, Val, WriteError};
 use aspen_core::ids::ComponentHash;
@@ -8,7 +8,7 @@ use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 use bytes::Bytes;
 
-/// The bank with another hash: a custom section of this content at its end.
+/// The bank component with a custom section appended to change its hash.
 fn bank(version: u8) -> Bytes {
     let mut bytes = component("bank").to_vec();
     // Section 0: its size, then the length of its name, the name, and the content.
@@ -64,15 +64,15 @@ async fn cluster_name_goes_back_and_away_also_over_a_restart() {
     );
     let gone = client.point("bank", first).await.unwrap_err();
     let WriteError::Refusal { refusal: Refusal::ComponentUnknown } = gone else { panic!("{gone}") };
-    // A removed component can be uploaded again, and replicas that had it compiled and those that had not
-    // agree.
+    // A removed component can be uploaded again, and replicas that had it compiled and those that
+    // had not agree.
     client.upload("bank", bank(1)).await.unwrap();
     touch(&client, &pinned(first)).await.unwrap();
     client.close().await;
     cluster.stop().await;
 }
 
-/// A component whose `which` says this number.
+/// A component whose `which` returns `number`.
 fn which(number: u64) -> Bytes {
     let text = format!(
         r#"(component
@@ -83,7 +83,7 @@ fn which(number: u64) -> Bytes {
     wat::parse_str(text).unwrap().into()
 }
 
-/// Of 200 tags, which go to the second version.
+/// Returns which of 200 tags are routed to the second version.
 async fn places(client: &Client) -> Vec<bool> {
     let mut places = vec![];
     for n in 0..200 {
@@ -110,7 +110,7 @@ async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart
     assert_eq!(places(&client).await, places_before);
     let listed = client.components().await.unwrap();
     assert_eq!((listed[0].component, listed[0].canary), (first, Some((second, 25))));
-    // A name that is gone leaves the component to the canary.
+    // After the alias is removed, the canary still holds the component.
     client.remove_name("it-next").await.unwrap();
     client.canary("it", Some((second, 100))).await.unwrap();
     assert!(places(&client).await.iter().all(|is_second| *is_second));

@@ -1,4 +1,4 @@
-//! Every host import on every execution path: the same result, or a fault that says why not.
+//! Each host import gives the same result on every execution path, or an explanatory fault.
 
 use std::time::{Duration, Instant};
 
@@ -43,7 +43,7 @@ const STORE: [(&str, &str); 6] = [
     ("delete", "false"),
 ];
 
-/// Returns a prefix with another tag than [`HOME`], on the same shard or on another one.
+/// Returns a prefix whose tag differs from [`HOME`], on the same or a different shard.
 fn other_tag(same_shard: bool) -> String {
     let router = ShardRouter::new(SHARDS).unwrap();
     let shard = |prefix: &str| router.shard(prefix.as_bytes());
@@ -63,7 +63,7 @@ async fn start(prefixes: &[&str]) -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// Runs a case of the probe. Returns its text, or the text of its fault.
+/// Runs a probe case. Returns its output or its fault message.
 async fn run(client: &Client, path: Path, case: &str, prefix: &str) -> Result<String, String> {
     let args = [Val::from(case), Val::from(prefix)];
     let value = match path {

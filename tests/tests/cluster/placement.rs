@@ -1,5 +1,4 @@
-//! Replicas on real clusters: where they are, how they move under load, who may not run, and who
-//! finds them with an old map.
+//! Tests replica placement: moves under load, rejected nodes, and clients with a stale map.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use aspen_node::{NodeHandler, Timing};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 use tokio::task::JoinHandle;
 
-/// Far above what a slow machine needs.
+/// Generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn id(node: u64) -> NodeId {
@@ -33,7 +32,7 @@ fn key(n: u64) -> String {
     format!("key-{n}")
 }
 
-/// Five nodes, so that each lacks the replicas of some shards.
+/// Five nodes, so that none has a replica of every shard.
 async fn five_nodes(shards: u16) -> (Cluster, Client) {
     let cluster = Cluster::with_shards(5, shards, Timing::default()).await;
     let client = cluster.client().await;
@@ -54,9 +53,9 @@ async fn as_on_the_map(cluster: &Cluster, info: &ClusterInfo) {
         let is_right = running.all(|(at, node)| {
             node.router().all().all(|shard| {
                 let is_here = info.placement.hosts(node.id(), shard);
-                // A replica stops before its folder is deleted.
-                let folder = cluster.folder(at).join(format!("shard-{}", shard.get()));
-                node.shard_status(shard).is_some() == is_here && folder.exists() == is_here
+                // A replica stops before its directory is deleted.
+                let directory = cluster.directory(at).join(format!("shard-{}", shard.get()));
+                node.shard_status(shard).is_some() == is_here && directory.exists() == is_here
             })
         });
         if is_right {
@@ -67,14 +66,14 @@ async fn as_on_the_map(cluster: &Cluster, info: &ClusterInfo) {
     }
 }
 
-/// Counts up one key after the other until it is told to stop: how far each got.
+/// Increments each key in turn until stopped, and returns the final counts.
 fn counting(client: Client, keys: u64, stop: Arc<AtomicBool>) -> JoinHandle<u64> {
     tokio::spawn(async move {
         let mut rounds = 0;
         while !stop.load(Ordering::Relaxed) {
             rounds += 1;
             for n in 0..keys {
-                // No failure at all: what a move does to requests is mended inside the client.
+                // No request may fail, because the client handles moves internally.
                 let written = client.put(key(n), rounds.to_string()).await.unwrap();
                 assert_eq!(written.version.get(), rounds, "applied once each");
             }
@@ -133,7 +132,7 @@ async fn placement_replicas_move_under_load_and_nothing_fails() {
             let info = operator.cluster().await.unwrap();
             let placed = info.placement.replicas(shard).unwrap();
             let absent = (1..=5).map(id).find(|node| !placed.target.contains(node)).unwrap();
-            // Sometimes the leader goes.
+            // Sometimes move the leader.
             let from = operator.leader(shard).await.unwrap().filter(|_| round % 2 == 0);
             let from = from.filter(|leader| placed.target.contains(leader));
             operator.move_replica(shard, from, absent).await.unwrap();
@@ -153,7 +152,7 @@ async fn placement_replicas_move_under_load_and_nothing_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_move_goes_on_after_its_leader_and_its_target_were_stopped() {
+async fn placement_move_continues_after_its_leader_and_its_target_were_stopped() {
     let (mut cluster, client) = five_nodes(1).await;
     settled(&client).await;
     for n in 0..200 {
@@ -164,7 +163,7 @@ async fn placement_move_goes_on_after_its_leader_and_its_target_were_stopped() {
     let placed = info.placement.replicas(shard).unwrap().clone();
     let to = (1..=5).map(id).find(|node| !placed.now.contains(node)).unwrap();
     let leader = cluster.leader().await;
-    // Nobody is there to receive it; then the node that began to send it goes too.
+    // The receiver is down; then the sender stops too.
     cluster.stop_node(to.get() as usize - 1).await;
     let leads = id(leader as u64 + 1);
     client.move_replica(shard, Some(leads), to).await.unwrap();
@@ -207,7 +206,7 @@ async fn placement_node_is_drained_before_it_goes_and_a_new_one_is_filled() {
     cluster.stop_node(1).await;
     let any = ([127, 0, 0, 1], 0).into();
     let ticket: Ticket = cluster.ticket().parse().unwrap();
-    let joined = join::join(&cluster.folder(5), any, &ticket).await.unwrap();
+    let joined = join::join(&cluster.directory(5), any, &ticket).await.unwrap();
     assert_eq!(joined.node().id(), id(6), "the number of a node that is gone does not come again");
     operator.rebalance().await.unwrap();
     let info = settled(&operator).await;
@@ -238,7 +237,7 @@ async fn placement_changes_that_would_lose_a_majority_are_refused() {
     assert!(refused.contains("s0 has a replica on n1 already"), "{refused}");
     let after = client.cluster().await.unwrap();
     assert_eq!((before.epoch, before.placement), (after.epoch, after.placement));
-    // The one that does not answer may go.
+    // An unresponsive node can be removed.
     client.remove_node(id(3)).await.unwrap();
     let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&id(3));
     tokio::time::timeout(PATIENCE, client.settle(is_gone)).await.expect("it goes").unwrap();
@@ -247,8 +246,8 @@ async fn placement_changes_that_would_lose_a_majority_are_refused() {
     cluster.stop().await;
 }
 
-/// A node that was away when it was removed says for ever what it knew before, and a client that knows
-/// no other begins with that.
+/// A node that was down when it was removed reports a stale map forever, and a client that knows no
+/// other node starts from that map.
 #[tokio::test(flavor = "multi_thread")]
 async fn placement_who_waits_for_the_map_believes_no_node_alone() {
     let mut cluster = Cluster::start(4).await;
@@ -270,7 +269,7 @@ async fn placement_who_waits_for_the_map_believes_no_node_alone() {
     cluster.stop().await;
 }
 
-/// A request for a shard goes to a node that has no replica of it: the answer says who has.
+/// A node without a replica of the requested shard responds with the nodes that have one.
 #[tokio::test(flavor = "multi_thread")]
 async fn placement_old_map_is_answered_with_the_new_one() {
     let (cluster, client) = five_nodes(4).await;
@@ -295,7 +294,7 @@ async fn placement_old_map_is_answered_with_the_new_one() {
     };
     assert!(epoch >= info.epoch);
     assert_eq!(replicas.iter().map(|(node, _)| *node).collect::<Vec<_>>(), placed.now);
-    // The group that holds the map is no shard of the clients.
+    // The system group is not a client-visible shard.
     let shard = ShardId::SYSTEM;
     let request =
         Request::Get { shard, keys: vec![], reads: vec![], consistency: Default::default() };
@@ -309,8 +308,8 @@ async fn placement_old_map_is_answered_with_the_new_one() {
 
 /// Sends requests to the one node of a new cluster, as an administrator.
 async fn answers(requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
-    let folder = tempfile::tempdir().unwrap();
-    let store = aspen_node::open(folder.path()).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let store = aspen_node::open(directory.path()).await.unwrap();
     let own: PeerAddr = store.node().map().placement.address(id(1)).unwrap().parse().unwrap();
     let (handler, mut answers) = (NodeHandler(store.node().clone()), vec![]);
     for request in requests {
@@ -323,7 +322,7 @@ async fn answers(requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_takes_no_node_with_an_older_program() {
+async fn placement_takes_no_node_with_an_older_binary() {
     let address = || format!("{}@127.0.0.1:1", "07".repeat(32));
     let older = [
         Request::Place(PlacementChange::AddNode { address: address() }),
@@ -372,10 +371,10 @@ async fn placement_two_nodes_with_one_identity_do_not_run() {
     settled(&client).await;
     client.put("k", "v").await.unwrap();
     cluster.equal_digests().await;
-    // A copy of a stopped node's folder, as a careless backup would be.
+    // A copy of a stopped node's directory, as a careless backup would be.
     cluster.stop_node(2).await;
-    let copy = cluster.folder(9);
-    copy_folder(&cluster.folder(2), &copy);
+    let copy = cluster.directory(9);
+    copy_directory(&cluster.directory(2), &copy);
     cluster.start_node(2).await;
     let start = async || -> Result<(), ServerError> {
         let bound = BoundServer::open(&copy, ([127, 0, 0, 1], 0).into()).await?;
@@ -383,7 +382,7 @@ async fn placement_two_nodes_with_one_identity_do_not_run() {
     };
     let taken = start().await.unwrap_err().to_string();
     assert!(taken.contains("cannot bind"), "{taken}");
-    // At another address the first one still answers for the node.
+    // The original node is still serving at another address.
     let path = copy.join("node.json");
     let text = std::fs::read_to_string(&path).unwrap();
     let mut identity: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -392,7 +391,7 @@ async fn placement_two_nodes_with_one_identity_do_not_run() {
     std::fs::write(&path, identity.to_string()).unwrap();
     let refused = start().await.unwrap_err().to_string();
     assert!(refused.contains("another process runs as node n3"), "{refused}");
-    // Another node's number in the identity does not make it that node.
+    // Changing the node ID in the identity file cannot impersonate another node.
     identity["node"] = 2.into();
     std::fs::write(&path, identity.to_string()).unwrap();
     let refused = start().await.unwrap_err().to_string();
@@ -402,29 +401,29 @@ async fn placement_two_nodes_with_one_identity_do_not_run() {
     cluster.stop().await;
 }
 
-/// A node whose folder is of another cluster is refused by both sides.
+/// Both sides reject a node whose directory belongs to another cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn placement_node_of_another_cluster_is_refused() {
     let (one, other) = (Cluster::start(1).await, Cluster::start(1).await);
-    let (client, stranger) = (one.client().await, other.client().await);
+    let (client, outsider) = (one.client().await, other.client().await);
     let address = other.servers[0].as_ref().unwrap().address();
-    // Somebody adds it by its address: it gets no replica, for it does not know that cluster.
+    // Adding the node by address gives it no replicas, because it does not know this cluster.
     let node = client.add_node(&address).await.unwrap();
     client.put("k", "v").await.unwrap();
-    stranger.put("k", "w").await.unwrap();
+    outsider.put("k", "w").await.unwrap();
     let info = client.cluster().await.unwrap();
     assert_eq!(info.placement.replicas(ShardId::new(0)).unwrap().now, [id(1)]);
     client.remove_node(node).await.unwrap();
     let is_gone = move |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
     tokio::time::timeout(PATIENCE, client.settle(is_gone)).await.expect("it goes").unwrap();
-    assert_eq!(stranger.get("k").await.unwrap().unwrap().value.as_bytes(), b"w");
+    assert_eq!(outsider.get("k").await.unwrap().unwrap().value.as_bytes(), b"w");
     let ticket: Ticket = one.ticket().parse().unwrap();
     let text = other.ticket();
     let theirs: Ticket = text.parse().unwrap();
     let mixed = Ticket::new(ticket.cluster(), theirs.nodes().to_vec(), theirs.secret().cloned());
     let refused = Client::connect(&mixed.unwrap().to_string()).await.map(|_| ()).unwrap_err();
     assert!(refused.to_string().contains("cluster"), "{refused}");
-    for client in [client, stranger] {
+    for client in [client, outsider] {
         client.close().await;
     }
     one.stop().await;
@@ -445,13 +444,13 @@ async fn placement_request_for_what_is_not_there_names_it() {
     cluster.stop().await;
 }
 
-fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
+fn copy_directory(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let to = to.join(entry.file_name());
         match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &to),
+            true => copy_directory(&entry.path(), &to),
             false => {
                 std::fs::copy(entry.path(), &to).unwrap();
             }

@@ -1,4 +1,4 @@
-//! Queries and dry runs on real clusters: functions answer from the state and do not change the state.
+//! Queries and dry runs on real clusters: functions read the state without changing it.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ async fn cluster_query_reads_what_was_written_and_leaves_no_entry() {
     for _ in 0..20 {
         let has = balance(&client, "{t}ben", Consistency::Linearizable).await.unwrap();
         assert_eq!(has, 190);
-        // Any replica may answer, but none with something older than that.
+        // Any replica may respond, but only within the staleness bound.
         let has = balance(&client, "{t}ben", stale(Duration::from_secs(60))).await.unwrap();
         assert!([100, 130, 160, 190].contains(&has), "{has}");
     }
@@ -103,7 +103,7 @@ async fn cluster_query_reads_what_was_written_and_leaves_no_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_dry_run_tells_what_the_call_then_does() {
+async fn cluster_dry_run_reports_what_the_call_then_does() {
     let (cluster, client) = bank().await;
     let args = [Val::from("{t}ada"), "{t}ben".into(), 30u64.into()];
     let tried = client.dry_run("bank", "transfer", home("{t}ada"), &args).await.unwrap();
@@ -136,7 +136,8 @@ async fn cluster_query_never_misses_a_transaction_across_shards_that_was_acknowl
     let [a, b] = [0, 1].map(account);
     let args = [Val::from(a.as_str()), b.as_str().into(), 1u64.into()];
     for moved in 1..=60u64 {
-        // Answered when it is decided: on one of the shards what is locked is still the old.
+        // The call returns once it is decided, so one shard's locked keys still have their old
+        // values.
         client.call_across("bank", "transfer", home(&a), &args).await.unwrap();
         let linearizable = Consistency::Linearizable;
         let both = (balance(&client, &a, linearizable), balance(&client, &b, linearizable));

@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 
 const SHARDS: u16 = 8;
 
-/// Deletes the jobs `dropped` and takes the first one left, while others write jobs. Returns the job taken, and the
-/// attempts.
+/// Deletes the jobs `dropped` and takes the first one left, while others write jobs. Returns the
+/// job taken, and the attempts.
 async fn take_first(client: &Client, dropped: &[&str], meanwhile: &[&str]) -> (String, u32) {
     let is_first = AtomicBool::new(true);
     let is_first = &is_first;
@@ -51,7 +51,7 @@ async fn cluster_taking_the_first_of_a_queue_conflicts_only_with_what_comes_befo
         };
         check(&[], &behind, "job/01", 1).await;
         check(&[], &["job/00"], "job/00", 2).await;
-        // After an own delete the range that was read ends at the next job.
+        // After the transaction's own delete, the read range ends at the next job.
         check(&["job/02"], &["job/04", "job/98"], "job/03", 1).await;
         check(&["job/04"], &["job/04a"], "job/04a", 2).await;
         store.close().await;
@@ -91,9 +91,10 @@ fn number(record: &Option<Record>) -> u64 {
     u64::from_le_bytes(value.try_into().unwrap())
 }
 
-/// Clients move cents between accounts on several shards, and write another key as often as they can.
+/// Clients move cents between accounts on several shards, and write another key as often as they
+/// can.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_keys_on_several_shards_are_read_at_one_moment() {
+async fn cluster_keys_on_several_shards_are_read_at_one_point_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open_sharded(dir.path(), SHARDS).await.unwrap();
     let client = store.client();
@@ -139,7 +140,7 @@ async fn cluster_keys_on_several_shards_are_read_at_one_moment() {
     }
     let none = "none".to_string();
     for read in 0..200 {
-        // Every second read also has the key that never stands still.
+        // Every other read includes the constantly changing key.
         let busy = if read % 2 == 0 { "busy" } else { "none" };
         let keys = accounts.iter().map(String::as_str).chain([busy, none.as_str()]);
         let found = client.read(keys, Consistency::Linearizable).await.unwrap().records;

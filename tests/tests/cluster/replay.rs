@@ -1,4 +1,4 @@
-//! Entries of a stopped node's log, run once more: what happened then, and nothing changes.
+//! Tests that replaying a stopped node's log reproduces the results and modifies nothing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,9 +18,9 @@ async fn transfer(client: &Client, cents: u64) -> Result<(), CallError> {
     client.call("bank", "transfer", "account/ada", &args).await.map(|_| ())
 }
 
-/// The content of all files of a folder.
-fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
-    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+/// The content of all files of a directory.
+fn files(directory: &Path) -> BTreeMap<String, Vec<u8>> {
+    let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let files = entries.filter(|path| path.is_file());
     files.map(|path| (path.display().to_string(), std::fs::read(path).unwrap())).collect()
 }
@@ -31,7 +31,7 @@ fn last(cluster: &Cluster) -> LogIndex {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_tells_what_a_call_did_on_every_node_and_changes_no_file() {
+async fn replay_reports_what_a_call_did_on_every_node_and_changes_no_file() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     client.upload("bank", component("bank")).await.unwrap();
@@ -47,10 +47,10 @@ async fn replay_tells_what_a_call_did_on_every_node_and_changes_no_file() {
     client.close().await;
     for node in 0..3 {
         cluster.stop_node(node).await;
-        let data = cluster.folder(node);
+        let data = cluster.directory(node);
         let before = files(&data.join("shard-0"));
         let at = |index| replay(&data, SHARD, index);
-        // Raft's own stand between them, one for each leader there was.
+        // Raft's own entries, one per leader, are interleaved with them.
         let ours = (0..=last).filter_map(|index| match at(index) {
             Err(ReplayError::NotOurs { .. }) => None,
             replayed => Some(replayed.unwrap()),
@@ -122,7 +122,7 @@ async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
     let last = last(&cluster);
     client.close().await;
     cluster.stop_node(0).await;
-    let data = cluster.folder(0);
+    let data = cluster.directory(0);
     let replayed = replay(&data, SHARD, last.get()).unwrap().remove(0);
     let (_, did, _) = replayed.call.unwrap();
     let versions: Vec<u64> = did.reads.iter().map(|(_, version)| version.get()).collect();
@@ -135,7 +135,7 @@ async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_of_a_pack_tells_each_call_with_its_own_reads() {
+async fn replay_of_a_batch_reports_each_call_with_its_own_reads() {
     let mut cluster = Cluster::with_shards(1, 1, Timing::default()).await;
     let client = cluster.client().await;
     client.upload("bank", component("bank")).await.unwrap();
@@ -143,7 +143,7 @@ async fn replay_of_a_pack_tells_each_call_with_its_own_reads() {
         let args = [Val::from(name), 1_000_000_000u64.into()];
         client.call("bank", "open", "account/ada", &args).await.unwrap();
     }
-    // Until the leader has learnt that the cluster has packs, and that the function is cheap.
+    // Repeat until the leader has learned that batching is enabled and that the function is cheap.
     let indexes = loop {
         let before = last(&cluster).get();
         futures::future::try_join_all((0..200).map(|_| transfer(&client, 1))).await.unwrap();
@@ -153,7 +153,7 @@ async fn replay_of_a_pack_tells_each_call_with_its_own_reads() {
     };
     client.close().await;
     cluster.stop_node(0).await;
-    let data = cluster.folder(0);
+    let data = cluster.directory(0);
     let mut all = indexes.map(|index| replay(&data, SHARD, index).unwrap());
     let pack = all.find(|reports| reports.len() > 1).unwrap();
     let read = |report: &ReplayReport| report.call.as_ref().unwrap().1.reads[0].1.get();

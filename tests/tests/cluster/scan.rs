@@ -1,4 +1,4 @@
-//! Scans over several shards of real clusters: order, limits, tokens, and views of one moment.
+//! Tests multi-shard scans on real clusters: ordering, limits, tokens and snapshot views.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,14 +67,14 @@ fn keys(items: &[Item]) -> Vec<Vec<u8>> {
     items.iter().map(|item| item.key.as_bytes().to_vec()).collect()
 }
 
-/// A scan in any of its forms.
+/// The parameters of a scan.
 #[derive(Clone, Debug)]
 struct ScanCase {
     start: String,
     end: Option<String>,
     reverse: bool,
     limit: usize,
-    one_moment: bool,
+    snapshot: bool,
     page: usize,
 }
 
@@ -83,27 +83,27 @@ fn case() -> impl Strategy<Value = ScanCase> {
     let end = proptest::option::of("[kmz{][0-9]{0,3}");
     let limit = prop_oneof![Just(0usize), 1..40usize, Just(5000)];
     (bound(), end, any::<bool>(), limit, any::<bool>(), 1..60usize).prop_map(
-        |(start, end, reverse, limit, one_moment, page)| ScanCase {
+        |(start, end, reverse, limit, snapshot, page)| ScanCase {
             start,
             end,
             reverse,
             limit,
-            one_moment,
+            snapshot,
             page,
         },
     )
 }
 
 async fn check(client: &Client, model: &Model, case: &ScanCase) {
-    let ScanCase { reverse, limit, one_moment, .. } = *case;
+    let ScanCase { reverse, limit, snapshot, .. } = *case;
     let end = case.end.clone().map(Into::into);
     let range = KeyRange { start: case.start.clone().into(), end };
-    let options = ScanOptions { reverse, limit, one_moment, ..ScanOptions::default() };
+    let options = ScanOptions { reverse, limit, snapshot, ..ScanOptions::default() };
     let want = expected(model, &range, reverse, limit);
     let found = client.scan(range.clone(), options).await.unwrap();
     assert_eq!(keys(&found), want, "{case:?}");
     assert!(found.iter().all(|item| model[item.key.as_bytes()] == item.record.value.as_bytes()));
-    // In pages, by tokens that went through text.
+    // Paginate with tokens that are round-tripped through strings.
     let (mut found, mut left) = (vec![], want.len());
     let page = |left: usize| ScanOptions { limit: case.page.min(left.max(1)), ..options };
     let mut next = client.scan_page(range.clone(), page(left)).await.unwrap();
@@ -119,7 +119,7 @@ async fn check(client: &Client, model: &Model, case: &ScanCase) {
     assert_eq!(found, want, "{case:?}");
 }
 
-/// Scans for each number of shards, in the runs of all shares together.
+/// Scans per shard count, summed over all test partitions.
 const CASES: u64 = 120;
 
 #[test]
@@ -181,7 +181,7 @@ async fn cluster_scan_holds_large_values_page_by_page_and_keys_alone() {
     let options = ScanOptions { keys_only: true, ..ScanOptions::default() };
     let all = client.scan(.., options).await.unwrap();
     assert!(all.len() == 12 && all.iter().all(|item| item.record.value.as_bytes().is_empty()));
-    // A token of another cluster, and options that exclude each other.
+    // A token from another cluster, and mutually exclusive options.
     let foreign = ScanToken::new(7, KeyRange::all(), false);
     for error in [
         client.scan_on(&foreign, ScanOptions::default()).await.unwrap_err(),
@@ -193,9 +193,9 @@ async fn cluster_scan_holds_large_values_page_by_page_and_keys_alone() {
         );
     }
     let consistency = stale(Duration::from_secs(1));
-    let options = ScanOptions { one_moment: true, consistency, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, consistency, ..ScanOptions::default() };
     let error = client.scan(.., options).await.unwrap_err();
-    assert_eq!(error.to_string(), "a scan of one moment cannot be stale");
+    assert_eq!(error.to_string(), "a snapshot scan cannot be stale");
     client.close().await;
     cluster.stop().await;
 }
@@ -212,7 +212,7 @@ async fn balance(t: &aspen_client::Transaction, n: usize) -> Result<u64, Transac
     Ok(u64::from_le_bytes(value.as_bytes().try_into().unwrap()))
 }
 
-/// Moves money between accounts of all shards until told to stop; how many transfers there were.
+/// Transfers money across all shards until stopped, and returns the number of transfers.
 fn transfers(client: &Client, stop: &Arc<AtomicBool>) -> JoinSet<u64> {
     let mut workers = JoinSet::new();
     for worker in 0..4usize {
@@ -253,7 +253,7 @@ async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change(
     client.write(opened.build().unwrap()).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let mut workers = transfers(&client, &stop);
-    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
     let mut last = None;
     for round in 0..30 {
         if round % 10 == 9 {
@@ -262,7 +262,7 @@ async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change(
             cluster.start_node(leader).await;
         }
         let mine = client.put("mine", [round]).await.unwrap();
-        // A view may be lost with its node: then it is taken again.
+        // A view may be lost with its node, in which case it is reopened.
         let found = loop {
             match client.scan(.., options).await {
                 Ok(found) => break found,
@@ -274,7 +274,7 @@ async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change(
             found.into_iter().partition(|item| item.key.as_bytes().starts_with(b"account/"));
         assert_eq!(accounts.len(), ACCOUNTS);
         assert_eq!(sum(&accounts), ACCOUNTS as u64 * EACH, "round {round}");
-        // It has what was acknowledged before, and never less than an earlier one had.
+        // It contains all acknowledged writes and is never older than an earlier view.
         assert_eq!(others[0].record.mod_revision, mine.revision);
         let revisions: Vec<_> = accounts.iter().map(|item| item.record.mod_revision).collect();
         if let Some(last) = last.replace(revisions.clone()) {
@@ -301,12 +301,12 @@ async fn cluster_scan_consistent_stays_at_its_moment_until_it_is_dropped() {
             client.write(some.build().unwrap()).await.unwrap();
         }
     }
-    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
     let mut whole = client.scan_stream(.., options).await.unwrap();
     let tagged = KeyRange::prefix("{k}/");
     client.put("{k}/1", "1").await.unwrap();
     let mut one = client.scan_stream(tagged.clone(), options).await.unwrap();
-    // Everything changes, and is written to the files below.
+    // Overwrite everything so that it is flushed to the underlying files.
     for n in 0..3000 {
         if n % 100 == 0 {
             let keys = n..n + 100;
@@ -325,7 +325,7 @@ async fn cluster_scan_consistent_stays_at_its_moment_until_it_is_dropped() {
     assert!(found.iter().all(|item| item.record.value.as_bytes() == b"1"));
     let items = one.next_page().await.unwrap().unwrap();
     assert_eq!(keys(&items), [b"{k}/1".to_vec()]);
-    // One that is at its end was closed; the others are when they are dropped.
+    // An exhausted scan is already closed; the others close on drop.
     let half = client.scan_stream(.., options).await.unwrap();
     drop((half, one));
     nothing_held(&cluster, 3).await;
@@ -341,7 +341,7 @@ async fn cluster_scan_consistent_is_lost_with_the_node_that_holds_its_view() {
         let some = part.iter().fold(TransactionBuilder::new(), |t, key| t.write(key, "1"));
         client.write(some.build().unwrap()).await.unwrap();
     }
-    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
     let mut scan = client.scan_stream(.., options).await.unwrap();
     let first = scan.next_page().await.unwrap().unwrap();
     let leader = cluster.leader().await;
@@ -356,7 +356,7 @@ async fn cluster_scan_consistent_is_lost_with_the_node_that_holds_its_view() {
     };
     assert!(matches!(lost, RequestError::ViewLost { .. }), "{lost}");
     assert!(lost.to_string().contains("start the scan again"), "{lost}");
-    // It stays lost, also when the node is back; its token goes on at another moment.
+    // The view remains lost after the node returns. Its token resumes at a different point in time.
     cluster.start_node(leader).await;
     assert!(matches!(scan.next_page().await, Err(RequestError::ViewLost { .. })));
     let rest = client.scan_stream_on(&scan.token().unwrap(), options).await;
@@ -372,7 +372,7 @@ async fn cluster_scan_consistent_is_lost_with_the_node_that_holds_its_view() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_scan_consistent_views_are_bounded() {
     let (cluster, client) = cluster(2).await;
-    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
     client.put("k", "v").await.unwrap();
     let mut open = vec![];
     for _ in 0..16 {
@@ -383,7 +383,7 @@ async fn cluster_scan_consistent_views_are_bounded() {
     let hasty = cluster.client_with(hasty).await;
     let error = hasty.scan(.., options).await.unwrap_err();
     assert!(error.to_string().contains("too many consistent scans"), "{error}");
-    // Other reads and writes do not mind.
+    // Other reads and writes are unaffected.
     assert_eq!(client.scan(.., ScanOptions::default()).await.unwrap().len(), 1);
     client.put("k", "w").await.unwrap();
     open.clear();
@@ -401,11 +401,11 @@ async fn cluster_scan_of_an_embedded_store_spans_its_shards() {
     let store = aspen_node::open_sharded(dir.path(), 2).await.unwrap();
     let model = fill(&store.client(), 100).await;
     store.close().await;
-    // One that is there keeps the number of shards that it was created with.
+    // An existing store keeps the shard count that it was created with.
     let store = aspen_node::open(dir.path()).await.unwrap();
     assert_eq!(store.node().router().shards(), 2);
-    for one_moment in [false, true] {
-        let options = ScanOptions { one_moment, ..ScanOptions::default() };
+    for snapshot in [false, true] {
+        let options = ScanOptions { snapshot, ..ScanOptions::default() };
         let found = store.client().scan(.., options).await.unwrap();
         assert_eq!(keys(&found), expected(&model, &KeyRange::all(), false, 0));
     }

@@ -1,4 +1,4 @@
-//! Schedules on real clusters: they run by themselves, each run once, also when the lead goes.
+//! Tests that each scheduled call runs exactly once, even across leader changes.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ fn tags() -> Vec<String> {
     router.all().map(on).collect()
 }
 
-/// A transfer of one cent to `to`, of the bank that has this tag.
+/// A transfer of one cent to `to` in the bank with this tag.
 fn transfer(tag: &str, to: &str) -> ScheduledCall {
     let account = |name: &str| Val::String(format!("{tag}{name}"));
     let args = [account("from"), account(to), Val::U64(1)];
@@ -86,7 +86,7 @@ async fn cluster_schedules_run_each_time_once_also_when_the_lead_goes() {
     until("a run under the next leader", async || ran(&client, 3).await).await;
     for (number, tag) in tags.iter().enumerate() {
         assert_eq!(balance(&client, tag, "once").await, 1);
-        // The account tells every run, between one look at the schedule and the next.
+        // The account reflects every run, bounded by two reads of the schedule.
         let again = format!("again-{number}");
         let before = find(&client, &again).await.unwrap();
         let cents = balance(&client, tag, "again").await;
@@ -113,12 +113,12 @@ async fn cluster_schedules_run_each_time_once_also_when_the_lead_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_schedule_survives_a_restart_and_tells_what_went_wrong() {
+async fn cluster_schedule_survives_a_restart_and_reports_what_went_wrong() {
     let mut cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
     client.upload("bank", component("bank")).await.unwrap();
     let tag = &tags()[1];
-    // No account is open, and a function that is not there.
+    // Neither the account in one call nor the function in the other exists.
     client.schedule("poor", transfer(tag, "once"), FirstRun::After(0), SECOND).await.unwrap();
     let wrong = ScheduledCall::new("bank", "no-such", tag, &[]).unwrap();
     client.schedule("wrong", wrong, FirstRun::After(0), SECOND).await.unwrap();

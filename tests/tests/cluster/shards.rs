@@ -1,14 +1,14 @@
-//! Real clusters of several shards over iroh: where leaders are, and where keys go.
+//! Leader placement and key routing on real multi-shard clusters over iroh.
 
 use std::time::{Duration, Instant};
 
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
 
-/// Far above what a slow machine needs.
+/// Generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Returns the number of shards that each node leads, by its own account.
+/// Returns the number of shards that each node reports leading.
 fn leads(cluster: &Cluster) -> Vec<usize> {
     let of = |server: &Option<aspen::server::Server>| {
         let node = server.as_ref().map(|server| server.node());

@@ -1,4 +1,4 @@
-//! Nodes that stop in good order under load, and reads when too many have stopped.
+//! Tests graceful shutdown under load, and reads without a quorum.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,12 +12,11 @@ use tokio::task::JoinSet;
 
 const SHARDS: u16 = 8;
 
-/// The shortest time until nodes elect a leader by themselves: in the test much longer than a hand-over takes on a
-/// machine with much other work.
+/// The minimum election timeout, much longer than a leadership transfer on a busy machine.
 const ELECTION: Duration = Duration::from_secs(10);
 
-/// The longest time that a write may take while a node stops: less than an election, and than the 3 s after which
-/// a client gives up to dial a node that has stopped. A hand-over takes some milliseconds.
+/// Maximum write latency while a node shuts down. It is less than an election and less than the
+/// client's 3 s dial timeout. A leadership transfer takes a few milliseconds.
 const STALL_MAX: Duration = Duration::from_millis(2_500);
 
 /// Returns a key of each shard.
@@ -30,7 +29,7 @@ fn keys() -> Vec<String> {
     router.all().map(of).collect()
 }
 
-/// Writes a key again and again; returns the longest time that a write took.
+/// Writes a key repeatedly and returns the maximum latency.
 async fn write(client: Client, key: String, is_over: Arc<AtomicBool>) -> Duration {
     let mut longest = Duration::ZERO;
     while !is_over.load(Ordering::Relaxed) {
@@ -42,16 +41,16 @@ async fn write(client: Client, key: String, is_over: Arc<AtomicBool>) -> Duratio
     longest
 }
 
-/// Before, clients stood still for 3 to 4 s: a stopping node refused its clients before it gave its leads
-/// away, took leads back from nodes that spread them evenly, and clients that had not asked meanwhile dialled
-/// the stopped node.
+/// Regression test: clients stalled for 3 to 4 s. A stopping node rejected clients before
+/// transferring leadership and regained it through balancing, and idle clients dialed the stopped
+/// node.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_clean_stop_of_a_node_stalls_no_client() {
     let timing = Timing { election: ELECTION, ..Timing::default() };
     let mut cluster = Cluster::with_shards(3, SHARDS, timing).await;
     let (busy, idle) = (cluster.client().await, cluster.client().await);
     for node in 0..3 {
-        // The idle client knows every leader, and asks nothing while the node stops.
+        // The idle client knows every leader and sends no requests while the node stops.
         for key in keys() {
             idle.put(&key, "v").await.unwrap();
         }
@@ -78,8 +77,8 @@ async fn cluster_clean_stop_of_a_node_stalls_no_client() {
     cluster.stop().await;
 }
 
-/// Before, the lead of an idle shard went to a node that had just started, which cannot take a lead until it has written an
-/// entry: the shard stood still until the next election.
+/// Regression test: an idle shard's leadership was transferred to a newly started node, which
+/// cannot lead until it has written an entry. The shard stalled until the next election.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_restart_of_all_nodes_in_turn_leaves_idle_shards_a_leader() {
     let timing = Timing { election: ELECTION, ..Timing::default() };
@@ -101,27 +100,27 @@ async fn cluster_restart_of_all_nodes_in_turn_leaves_idle_shards_a_leader() {
     cluster.stop().await;
 }
 
-/// Before, a replica that had not answered a read shortly before answered no stale read either.
+/// Regression test: a replica served stale reads only if it had recently served another read.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_stale_reads_go_on_without_a_majority() {
+async fn cluster_stale_reads_continue_without_a_majority() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();
     cluster.equal_digests().await;
-    // The replicas learn in this time that they are fresh, though nobody reads.
+    // Give the replicas time to confirm their freshness without any reads.
     tokio::time::sleep(Duration::from_secs(3)).await;
     cluster.stop_node(0).await;
     cluster.stop_node(1).await;
     let limit = Duration::from_secs(15);
-    let hurried = cluster.client_with(Options { limit, ..Options::default() }).await;
-    let read = hurried.read(["k"], stale(Duration::from_secs(60))).await.unwrap();
+    let boosted = cluster.client_with(Options { limit, ..Options::default() }).await;
+    let read = boosted.read(["k"], stale(Duration::from_secs(60))).await.unwrap();
     assert_eq!(read.records[0].as_ref().unwrap().value.as_bytes(), b"v");
     let (old, unserved) =
-        tokio::join!(hurried.read(["k"], stale(Duration::ZERO)), hurried.put("k", "w"));
+        tokio::join!(boosted.read(["k"], stale(Duration::ZERO)), boosted.put("k", "w"));
     let (old, unserved) = (old.unwrap_err().to_string(), unserved.unwrap_err().to_string());
     assert!(old.contains("this replica is older than 0 ms"), "{old}");
     assert!(unserved.contains("a majority of the shard's replicas must answer"), "{unserved}");
-    hurried.close().await;
+    boosted.close().await;
     client.close().await;
     cluster.start_node(0).await;
     cluster.start_node(1).await;
@@ -129,14 +128,15 @@ async fn cluster_stale_reads_go_on_without_a_majority() {
     cluster.stop().await;
 }
 
-/// Of three nodes the last one takes the lead over, and a leader knows its age by itself. Of five the last one stays a follower.
+/// With three nodes, the last one becomes leader and knows its own staleness. With five, it remains
+/// a follower.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_follower_knows_its_age_though_nobody_has_read() {
     let mut cluster = Cluster::with_replicas(5, 1, 5, Timing::default()).await;
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();
     cluster.equal_digests().await;
-    // The replicas learn in this time that they are fresh, and compare their clocks.
+    // Give the replicas time to confirm their freshness and compare clocks.
     tokio::time::sleep(Duration::from_secs(3)).await;
     for (_, metrics) in client.metrics().await {
         assert_eq!(metrics.unwrap().clock_ahead_ms, 0, "all nodes have this machine's clock");

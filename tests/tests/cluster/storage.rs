@@ -1,4 +1,4 @@
-//! Folders that are damaged, mixed up, or in use: a clear error or a repair, and nothing lost.
+//! Directories that are corrupt, mixed up, or in use: a clear error or a repair, and nothing lost.
 
 use std::path::{Path, PathBuf};
 
@@ -29,8 +29,8 @@ async fn filled(nodes: u16) -> Cluster {
 
 /// The file of a stopped node's state.
 fn state_file(cluster: &Cluster) -> PathBuf {
-    let folder = cluster.folder(0).join("shard-0");
-    let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let directory = cluster.directory(0).join("shard-0");
+    let files = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let mut states = files.filter(|path| {
         let name = path.file_name().unwrap().to_str().unwrap();
         name.starts_with("state-") && name.ends_with(".db")
@@ -39,7 +39,7 @@ fn state_file(cluster: &Cluster) -> PathBuf {
 }
 
 /// Overwrites the middle of a file.
-fn damage(path: &Path) {
+fn corrupt(path: &Path) {
     let mut bytes = std::fs::read(path).unwrap();
     let (start, end) = (bytes.len() / 4, bytes.len() * 3 / 4);
     bytes[start..end].fill(0xa5);
@@ -60,10 +60,10 @@ async fn storage_embedded_store_keeps_everything_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_damaged_state_is_rebuilt_from_the_log() {
+async fn storage_corrupt_state_is_rebuilt_from_the_log() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
-    damage(&state_file(&cluster));
+    corrupt(&state_file(&cluster));
     cluster.start_node(0).await;
     let client = cluster.client().await;
     let all = client.scan(KeyRange::all(), ScanOptions::default()).await.unwrap();
@@ -76,7 +76,7 @@ async fn storage_damaged_state_is_rebuilt_from_the_log() {
 async fn storage_lost_state_is_rebuilt_from_the_log() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
-    std::fs::remove_dir_all(cluster.folder(0).join("shard-0")).unwrap();
+    std::fs::remove_dir_all(cluster.directory(0).join("shard-0")).unwrap();
     cluster.start_node(0).await;
     let client = cluster.client().await;
     assert_eq!(client.get("k99").await.unwrap().unwrap().version.get(), 1);
@@ -84,7 +84,7 @@ async fn storage_lost_state_is_rebuilt_from_the_log() {
     cluster.stop().await;
 }
 
-/// The log is deleted up to its snapshot, and that is gone with the state.
+/// The log is purged up to its snapshot, which was lost with the state.
 #[tokio::test(flavor = "multi_thread")]
 async fn storage_lost_state_without_a_whole_log_is_fetched_from_another_replica() {
     let timing = Timing { snapshot_every: 60, log_keep: 5, ..Timing::default() };
@@ -101,7 +101,7 @@ async fn storage_lost_state_without_a_whole_log_is_fetched_from_another_replica(
     }
     cluster.equal_digests().await;
     cluster.stop_node(0).await;
-    std::fs::remove_dir_all(cluster.folder(0).join("shard-0")).unwrap();
+    std::fs::remove_dir_all(cluster.directory(0).join("shard-0")).unwrap();
     client.put("k7", "meanwhile").await.unwrap();
     cluster.start_node(0).await;
     cluster.equal_digests().await;
@@ -110,11 +110,11 @@ async fn storage_lost_state_without_a_whole_log_is_fetched_from_another_replica(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_damaged_log_stops_one_node_and_the_others_go_on() {
+async fn storage_corrupt_log_stops_one_node_and_the_others_continue() {
     let mut cluster = filled(3).await;
     let victim = cluster.leader().await;
     cluster.stop_node(victim).await;
-    damage(&cluster.folder(victim).join("log.redb"));
+    corrupt(&cluster.directory(victim).join("log.redb"));
     let refused = chain(&cluster.try_start_node(victim).await.err().unwrap());
     assert!(refused.contains("log.redb"), "{refused}");
     let client = cluster.client().await;
@@ -124,10 +124,10 @@ async fn storage_damaged_log_stops_one_node_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_log_that_is_gone_is_not_made_anew() {
+async fn storage_log_that_is_gone_is_not_made_again() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
-    std::fs::remove_file(cluster.folder(0).join("log.redb")).unwrap();
+    std::fs::remove_file(cluster.directory(0).join("log.redb")).unwrap();
     let refused = cluster.try_start_node(0).await.err().unwrap().to_string();
     assert!(refused.contains("log.redb is missing: remove the node"), "{refused}");
     cluster.stop().await;
@@ -138,7 +138,7 @@ async fn storage_files_of_another_cluster_are_refused() {
     let (mut one, mut other) = (filled(1).await, filled(1).await);
     one.stop_node(0).await;
     other.stop_node(0).await;
-    let (from, to) = (other.folder(0).join("log.redb"), one.folder(0).join("log.redb"));
+    let (from, to) = (other.directory(0).join("log.redb"), one.directory(0).join("log.redb"));
     let own = std::fs::read(&to).unwrap();
     std::fs::copy(&from, &to).unwrap();
     let refused = one.try_start_node(0).await.err().unwrap().to_string();
@@ -173,11 +173,11 @@ async fn storage_development_cluster_keeps_its_shape() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_damaged_identity_is_named() {
+async fn storage_corrupt_identity_is_named() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
-    std::fs::write(cluster.folder(0).join("node.json"), "{").unwrap();
+    std::fs::write(cluster.directory(0).join("node.json"), "{").unwrap();
     let refused = cluster.try_start_node(0).await.err().unwrap().to_string();
-    assert!(refused.contains("node.json is damaged"), "{refused}");
+    assert!(refused.contains("node.json is corrupt"), "{refused}");
     cluster.stop().await;
 }

@@ -222,9 +222,9 @@ async fn cluster_schedule_follows_the_permissions_and_the_budget_of_its_author()
     schedule("job").await;
     let last = async || format!("{:?}", admin.schedules().await.unwrap()[0].1.last);
     until("it runs", async || last().await.contains("Returned")).await;
-    let scope = |keys| AccessChange::SetReach { names: "vault".parse().unwrap(), keys };
+    let scope = |keys| AccessChange::SetKeyScope { names: "vault".parse().unwrap(), keys };
     admin.change_access(scope(vec!["other".parse().unwrap()])).await.unwrap();
-    until("a later key scope applies", async || last().await.contains("OutOfReach")).await;
+    until("a later key scope applies", async || last().await.contains("OutOfScope")).await;
     admin.change_access(scope(vec![])).await.unwrap();
 
     for number in 0..40 {
@@ -285,7 +285,7 @@ async fn cluster_tenants_leave_views_for_backups_and_administrators() {
     let (range, at) = (KeyRange::prefix("k"), At::Revision(aspen_client::Revision::new(1)));
     let opens = [
         Request::OpenView { shard: SHARD, range: range.clone() },
-        Request::OpenPast { shard: SHARD, range: range.clone(), at },
+        Request::OpenHistorical { shard: SHARD, range: range.clone(), at },
     ];
     let mut tenants = vec![];
     for principal in ["a", "b", "c", "d"] {
@@ -296,14 +296,14 @@ async fn cluster_tenants_leave_views_for_backups_and_administrators() {
         let answers = join_all(opens.iter().cycle().take(requests).map(|it| tenant.ask(it))).await;
         answers.iter().filter(|answer| matches!(answer, Response::View(_))).count()
     };
-    // Views that nobody reads end after 10 s, so all ask at once.
+    // Idle views expire after 10 s, so all tenants send requests concurrently.
     let opened = join_all(tenants.iter().map(|tenant| race(tenant, 250))).await;
     assert!(
         opened.iter().all(|views| *views <= 4) && opened.iter().sum::<usize>() == 12,
         "{opened:?}"
     );
     assert_eq!(race(&backup, 2).await, 2);
-    admin.scan(range, ScanOptions { one_moment: true, ..ScanOptions::default() }).await.unwrap();
+    admin.scan(range, ScanOptions { snapshot: true, ..ScanOptions::default() }).await.unwrap();
     for principal in ["a", "b", "c", "d"] {
         admin.release(Owner::of(&name(principal)), false).await.unwrap();
     }
@@ -365,7 +365,7 @@ async fn cluster_tenant_that_deletes_large_values_does_not_fail_a_backup() {
     cluster.stop().await;
 }
 
-/// The handlers of a node get arbitrary requests, also with changed bytes, under a valid key.
+/// Sends arbitrary and mutated requests to a node's handlers with a valid key.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_no_request_panics_a_node() {
     let (cluster, admin) = start(1, 2).await;

@@ -1,6 +1,6 @@
-//! Leases and times to live while clocks are wrong and nodes are down, on a node whose clock the test sets.
+//! Leases and TTLs under clock skew and downtime, on a node with a test-controlled clock.
 //!
-//! Leaves out clocks that differ between nodes: see the simulation, and `host/node/src/clock.rs`.
+//! Out of scope: clock skew between nodes (see the simulation and `host/node/src/clock.rs`).
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR_MS: u64 = 3_600_000;
 
-/// A new folder, and a time after everything in it.
-async fn folder() -> (tempfile::TempDir, u64) {
+/// A new directory, and a time after everything in it.
+async fn directory() -> (tempfile::TempDir, u64) {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     store.client().put("made", "").await.unwrap();
@@ -33,12 +33,12 @@ async fn lock(store: &Store) -> Lease {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_lease_can_be_kept_alive_after_an_outage() {
-    let (dir, now) = folder().await;
+    let (dir, now) = directory().await;
     let store = Store::open(dir.path(), now, NO_SNAPSHOTS).await;
     let lease = lock(&store).await;
     store.close().await;
 
-    // Nobody could keep it alive for an hour. The first entry after that does not end it.
+    // No keep-alive was possible for an hour. The first entry afterward must not expire the lease.
     let store = Store::open(dir.path(), now + HOUR_MS, NO_SNAPSHOTS).await;
     store.client.put("other", "").await.unwrap();
     let info = store.client.lease(lease).await.unwrap().expect("the lease is there");
@@ -46,15 +46,15 @@ async fn cluster_lease_can_be_kept_alive_after_an_outage() {
     let due = store.client.keep_alive(lease).await.unwrap();
     assert!(due >= Timestamp::new(now + HOUR_MS + 60_000), "{due}");
 
-    // With service the time counts, though the clock jumps.
+    // While the shard is available, time counts even if the clock jumps.
     store.set_clock(now + 2 * HOUR_MS);
     until("the lease ends", async || !is_there(&store, "lock").await).await;
     store.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_time_goes_on_though_the_clock_was_ahead() {
-    let (dir, now) = folder().await;
+async fn cluster_time_continues_though_the_clock_was_ahead() {
+    let (dir, now) = directory().await;
     let store = Store::open(dir.path(), now + HOUR_MS, NO_SNAPSHOTS).await;
     store.client.put("early", "").await.unwrap();
     store.close().await;

@@ -98,7 +98,7 @@ async fn cluster_closures_that_conflict_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_closure_reads_one_view_and_is_told_what_it_may_not() {
+async fn cluster_closure_reads_one_view_and_is_reported_what_it_may_not() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
@@ -113,7 +113,7 @@ async fn cluster_closure_reads_one_view_and_is_told_what_it_may_not() {
 }
 
 async fn a_change_is_noticed_at_the_next_read(client: &Client) {
-    // The first attempt reads p/1, then somebody changes it: the second read notices at once.
+    // p/1 changes after the first attempt reads it. The second read detects this immediately.
     let meanwhile = client.clone();
     let done = client.transact(|t| {
         let meanwhile = meanwhile.clone();
@@ -157,7 +157,7 @@ async fn a_conflict_is_not_mixed_with_later_reads(client: &Client) {
 }
 
 async fn a_scan_sees_own_writes_and_phantoms(client: &Client) {
-    // A scan sees the transaction's own writes, and a phantom ends the attempt.
+    // A scan sees the transaction's own writes, and a phantom aborts the attempt.
     let meanwhile = client.clone();
     let done = client.transact(|t| {
         let meanwhile = meanwhile.clone();
@@ -223,7 +223,7 @@ async fn cluster_leases_end_by_the_leaders_entries() {
         matches!(gone, WriteError::Refusal { refusal: Refusal::LeaseUnknown { lease: l } } if l == lease.id)
     );
     assert!(client.lease(lease).await.unwrap().is_none());
-    // Nobody writes: the leader itself proposes the end.
+    // With no writes, the leader proposes the expiry itself.
     client.put_expiring("b", "x", after(Duration::from_millis(1))).await.unwrap();
     while client.get("b").await.unwrap().is_some() {
         pause().await;
@@ -247,7 +247,7 @@ async fn cluster_stale_read_is_bounded_and_needs_no_leader() {
     let limit = Duration::from_secs(5);
     let options = Options { limit, attempt: limit };
     let near = Client::connect_with(&one, options).await.unwrap();
-    // Age 0 asks the leader each time: it sees what was acknowledged before.
+    // A maximum age of 0 always consults the leader, so it sees all acknowledged writes.
     for n in 0..20 {
         client.put("a", n.to_string()).await.unwrap();
         let read = near.read(["a", "b"], stale(Duration::ZERO)).await.unwrap();
@@ -258,7 +258,7 @@ async fn cluster_stale_read_is_bounded_and_needs_no_leader() {
     for other in (0..3).filter(|other| *other != follower) {
         cluster.stop_node(other).await;
     }
-    // Alone, the follower still answers from what it has, as long as the bound allows.
+    // An isolated follower still serves local reads within the staleness bound.
     let hour = stale(Duration::from_secs(3600));
     let read = near.read(["a"], hour).await.unwrap();
     assert_eq!(read.records[0].as_ref().unwrap().value.as_bytes(), b"19");
@@ -274,7 +274,7 @@ async fn cluster_stale_read_is_bounded_and_needs_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_goes_on_by_token() {
+async fn cluster_scan_continues_by_token() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
@@ -291,7 +291,7 @@ async fn cluster_scan_goes_on_by_token() {
         loop {
             found.extend(page.items.iter().map(|item| item.key.to_string()));
             let Some(next) = page.next else { break };
-            // A token is text that may be kept.
+            // A token can be stored as a string.
             let token: ScanToken = next.to_string().parse().unwrap();
             page = client.scan_on(&token, options).await.unwrap();
         }
@@ -306,8 +306,8 @@ async fn cluster_scan_goes_on_by_token() {
     let foreign = ScanToken::new(7, KeyRange::all(), false);
     let error = client.scan_on(&foreign, ScanOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("of cluster"), "{error}");
-    assert_eq!("scan1-00".parse::<ScanToken>(), Err(TokenError::Damaged));
-    // Values that would not fit into one answer are refused, and can be read one by one.
+    assert_eq!("scan1-00".parse::<ScanToken>(), Err(TokenError::Corrupt));
+    // Values that do not fit in one response are rejected, but can be read individually.
     let large: Vec<String> = (0..5).map(|n| format!("large/{n}")).collect();
     for key in &large {
         client.put(key, vec![7; 1 << 20]).await.unwrap();
@@ -315,7 +315,7 @@ async fn cluster_scan_goes_on_by_token() {
     let all = client.read(&large, Consistency::Linearizable).await.unwrap_err().to_string();
     assert_eq!(all, "the keys hold more than 4194304 bytes, read fewer");
     assert_eq!(client.read(&large[..3], Consistency::Linearizable).await.unwrap().records.len(), 3);
-    // A bad range in a transaction's read set is refused by the first that sees it.
+    // An invalid range in a transaction's read set is rejected as early as possible.
     let inverted = client.transact(|t| async move {
         t.scan("b".."a", 0).await?;
         t.get("k0001").await

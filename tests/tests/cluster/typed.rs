@@ -1,4 +1,4 @@
-//! Typed clients on a real cluster: each kind of type through a guest and back, each kind of failure.
+//! Typed clients on a real cluster: round trips for every type, and every kind of failure.
 
 use std::convert::Infallible;
 use std::fmt::Debug;
@@ -36,7 +36,7 @@ async fn cluster_typed_calls_of_a_bank() {
     assert_eq!((balance.value, balance.writes), (40, 0));
     bank.touch().key("{t}").await.unwrap();
 
-    // A call that depends on what was read: the account as it is, then as it was.
+    // A call conditional on a read: first with the current account, then with a stale one.
     let account = Key::try_from("account/{t}ada").unwrap();
     let version = client.get(account.as_bytes()).await.unwrap().unwrap().version;
     let unchanged = || {

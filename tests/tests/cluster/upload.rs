@@ -1,5 +1,5 @@
-//! Large components on real clusters: in parts to every shard, callable on every node, and nothing left of
-//! an upload that was interrupted.
+//! Large components on real clusters are uploaded in parts to every shard and can be called on
+//! every node. Interrupted uploads leave nothing behind.
 
 use std::cell::RefCell;
 
@@ -13,7 +13,7 @@ use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::{component, padded};
 use bytes::Bytes;
 
-/// The bank, made large.
+/// The bank component, padded to a large size.
 fn large_bank(size: usize) -> Bytes {
     padded(&component("bank"), size)
 }
@@ -38,7 +38,7 @@ async fn cluster_large_component_arrives_in_parts_and_is_called_everywhere() {
     }
     let described = client.describe("bank").await.unwrap();
     assert_eq!((described.component, described.bytes), (hash, bank.len() as u64));
-    // Again, and under another name: no part is sent.
+    // Uploading it again, even under another alias, sends no parts.
     let seen = RefCell::new(vec![]);
     let note = |progress: UploadProgress| seen.borrow_mut().push(progress.sent);
     client.upload_with("other", bank.clone(), note).await.unwrap();
@@ -55,7 +55,7 @@ async fn cluster_large_component_arrives_in_parts_and_is_called_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_upload_goes_on_where_it_was_interrupted() {
+async fn cluster_upload_continues_where_it_was_interrupted() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let bank = large_bank(COMPONENT_BYTES_MAX);
@@ -105,7 +105,7 @@ async fn cluster_bad_large_component_is_refused_by_the_leader() {
     cluster.stop().await;
 }
 
-/// Whatever this node cannot compile is refused, though the leader can.
+/// A component that this node cannot compile is rejected, even if the leader can compile it.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
     let mut cluster = Cluster::start(3).await;
@@ -114,7 +114,7 @@ async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
     let other = (cluster.leader().await + 1) % 3;
     cluster.stop_node(other).await;
     let bound =
-        BoundServer::open(&cluster.folder(other), ([127, 0, 0, 1], 0).into()).await.unwrap();
+        BoundServer::open(&cluster.directory(other), ([127, 0, 0, 1], 0).into()).await.unwrap();
     let failing = bound.compiling_in(CompileCheck::new("/bin/false", ""));
     cluster.servers[other] = Some(failing.serve(cluster.timing).await.unwrap());
     cluster.equal_digests().await;
@@ -128,9 +128,9 @@ async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
         assert!(reason.starts_with(&expected), "{reason}");
         assert!(client.history(name).await.is_err(), "nothing was proposed");
     }
-    // It need not compile again the component that it has compiled before.
+    // A previously compiled component need not be recompiled.
     client.upload("after", component("bank")).await.unwrap();
-    // One that is down holds up nothing.
+    // A node that is down does not block the upload.
     cluster.stop_node(other).await;
     client.upload("small", component("purchases")).await.unwrap();
     client.upload("bank", large_bank(3 << 20)).await.unwrap();

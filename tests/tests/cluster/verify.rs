@@ -1,5 +1,5 @@
-//! `verify` on real clusters: all replicas equal; one whose stored value changed behind its back, which
-//! nothing else notices; one that is damaged; one that is down; and shards that nobody uses.
+//! Tests `verify` on real clusters: identical replicas, an otherwise undetected change to a stored
+//! value, a corrupt replica, an offline replica, and idle shards.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;
@@ -13,7 +13,7 @@ use aspen_tests::cluster::{Cluster, pause};
 
 const KEY: &[u8] = b"k7";
 
-/// A cluster with one shard of which each node has written everything down.
+/// A single-shard cluster in which every node has flushed its state.
 async fn filled(nodes: u16) -> Cluster {
     let cluster = Cluster::start(nodes).await;
     let client = cluster.client().await;
@@ -31,8 +31,8 @@ async fn verify(client: &Client) -> ShardVerification {
 
 /// Changes the state of a stopped node in its file.
 fn change(cluster: &Cluster, node: usize, sql: &str, of: impl rusqlite::Params) {
-    let folder = cluster.folder(node).join("shard-0");
-    let mut paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let directory = cluster.directory(node).join("shard-0");
+    let mut paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let is_state = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
         name.starts_with("state-") && name.ends_with(".db")
@@ -42,7 +42,7 @@ fn change(cluster: &Cluster, node: usize, sql: &str, of: impl rusqlite::Params) 
     state.close().unwrap();
 }
 
-/// Gives [`KEY`] another value, with the checksum that it must have: nobody can see that by itself.
+/// Changes the value of [`KEY`] and fixes its checksum, so the change is undetectable locally.
 fn tamper(cluster: &Cluster, node: usize) {
     let value = b"88";
     let mut sum = seahash::SeaHasher::default();
@@ -76,7 +76,7 @@ async fn cluster_verify_names_the_replica_that_changed_and_its_remedy_works() {
     cluster.stop_node(1).await;
     tamper(&cluster, 1);
     cluster.start_node(1).await;
-    // It applies and computes what the others do, as far as digests can tell.
+    // Its digests still match those of the other replicas.
     client.put("other", "1").await.unwrap();
     cluster.equal_digests().await;
     let found = verify(&client).await;
@@ -85,9 +85,9 @@ async fn cluster_verify_names_the_replica_that_changed_and_its_remedy_works() {
     assert_eq!(found.majority().unwrap().keys, 41);
     assert!(found.index > before.index);
 
-    // The steps that the command line advises.
+    // The steps that the CLI recommends.
     cluster.stop_node(1).await;
-    std::fs::remove_dir_all(cluster.folder(1).join("shard-0")).unwrap();
+    std::fs::remove_dir_all(cluster.directory(1).join("shard-0")).unwrap();
     cluster.start_node(1).await;
     cluster.equal_digests().await;
     let after = verify(&client).await;
@@ -97,7 +97,7 @@ async fn cluster_verify_names_the_replica_that_changed_and_its_remedy_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_verify_tells_of_damage_and_a_restart_repairs_it() {
+async fn cluster_verify_reports_corruption_and_a_restart_repairs_it() {
     let mut cluster = filled(3).await;
     let client = cluster.client().await;
     cluster.stop_node(2).await;
@@ -106,13 +106,13 @@ async fn cluster_verify_tells_of_damage_and_a_restart_repairs_it() {
     cluster.equal_digests().await;
     let found = verify(&client).await;
     assert_eq!(found.differing(), []);
-    let is_damaged = |replica: &aspen_client::ReplicaVerification| match &replica.found {
+    let is_corrupt = |replica: &aspen_client::ReplicaVerification| match &replica.found {
         Err(VerificationError::ReplicaFailed { reason }) => reason.contains("checksum"),
         _ => false,
     };
-    let damaged: Vec<u64> =
-        found.replicas.iter().filter(|it| is_damaged(it)).map(|it| it.node.get()).collect();
-    assert_eq!(damaged, [3], "{found:?}");
+    let corrupt: Vec<u64> =
+        found.replicas.iter().filter(|it| is_corrupt(it)).map(|it| it.node.get()).collect();
+    assert_eq!(corrupt, [3], "{found:?}");
     assert!(found.majority().is_some(), "the two others are equal: {found:?}");
     cluster.stop_node(2).await;
     cluster.start_node(2).await;
@@ -124,7 +124,7 @@ async fn cluster_verify_tells_of_damage_and_a_restart_repairs_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_verify_goes_on_without_a_node_that_is_down() {
+async fn cluster_verify_continues_without_a_node_that_is_down() {
     let mut cluster = filled(3).await;
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
@@ -157,20 +157,20 @@ async fn cluster_verify_reads_shards_that_nobody_uses_and_clusters_of_one() {
     assert!(all.iter().all(ShardVerification::is_equal), "{all:?}");
     let keys: u64 = all.iter().filter_map(|one| Some(one.majority()?.keys)).sum();
     assert_eq!(keys, 1);
-    let told = std::sync::Mutex::new(vec![]);
+    let reported = std::sync::Mutex::new(vec![]);
     let shard =
         all.iter().find(|one| one.majority().is_some_and(|hash| hash.keys == 1)).unwrap().shard;
-    client.verify_shard(shard, |progress| told.lock().unwrap().push(progress)).await.unwrap();
-    assert_eq!(told.lock().unwrap().last(), Some(&VerifyProgress { shard, keys: 1, of: 1 }));
+    client.verify_shard(shard, |progress| reported.lock().unwrap().push(progress)).await.unwrap();
+    assert_eq!(reported.lock().unwrap().last(), Some(&VerifyProgress { shard, keys: 1, of: 1 }));
     let refused = client.verify_shard(ShardId::new(4), |_| {}).await.unwrap_err().to_string();
     assert_eq!(refused, "not found: shard s4");
     client.close().await;
     cluster.stop().await;
 }
 
-/// Entries between the replicas' restarts, a snapshot for one that lags: the hash is of one entry on all.
+/// All replicas hash the state at the same entry, despite writes, restarts and snapshot transfers.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_verify_is_of_one_entry_while_writes_go_on() {
+async fn cluster_verify_is_of_one_entry_while_writes_continue() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let writer = client.clone();

@@ -1,4 +1,4 @@
-//! Requests and answers about the access list, for `codec.rs`.
+//! Access list requests and responses for `codec.rs`.
 
 use aspen_core::access::{AccessChange, AccessList, AuditKind, Signature};
 use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Owner, Timestamp};
@@ -9,14 +9,14 @@ use aspen_core::view::AliasTarget;
 pub fn requests() -> Vec<Request> {
     let role = Name::new("r").unwrap();
     let permissions = vec!["call:shop:sell".parse().unwrap()];
-    let reach = AccessChange::SetReach {
+    let key_scope = AccessChange::SetKeyScope {
         names: "shop*".parse().unwrap(),
         keys: vec![r"\x00*".parse().unwrap()],
     };
     let (component, publisher) = (ComponentHash::new([7; 32]), Caller::new([7; 32]));
     let signature = Box::new(Signature { component, publisher, bytes: vec![7; 64].into() });
     let sign = Request::AddSignature { name: role.clone(), signature };
-    let changes = [AccessChange::SetRole { role, permissions }, reach];
+    let changes = [AccessChange::SetRole { role, permissions }, key_scope];
     changes
         .into_iter()
         .map(Request::ChangeAccess)

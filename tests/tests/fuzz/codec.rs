@@ -1,8 +1,8 @@
-//! Entries, commands, outcomes, requests and answers from hostile bytes.
+//! Decodes entries, commands, outcomes, requests and responses from malicious input.
 //!
-//! Each ends in a value or a typed error, without a panic. A value encodes to something that decodes
-//! to the same value, so a replica and its log never disagree. An announced length far above what
-//! is there costs no more memory than one cautious block for each level of nesting.
+//! Each input yields a value or a typed error, never a panic. Values round-trip, so a replica never
+//! disagrees with its log. An oversized length prefix allocates at most one bounded block per
+//! nesting level.
 
 use std::fmt::Debug;
 
@@ -42,8 +42,8 @@ use serde::de::DeserializeOwned;
 
 use crate::access;
 
-/// The memory that one value may ask for in addition to its own bytes: serde reserves at most 1 MiB ahead
-/// for a list of announced length, and lists nest four deep. A list that grows is copied a few times.
+/// Memory that decoding may allocate beyond the value's own size. serde preallocates at most 1 MiB
+/// per list, lists nest four deep, and a growing list is copied a few times.
 pub const ASKED_BYTES_MAX: usize = 8 << 20;
 
 const SHARD: ShardId = ShardId::new(1);
@@ -84,7 +84,6 @@ fn changes() -> ChangesPage {
 }
 
 fn commands() -> Vec<Command> {
-    let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
     let set = |expiry| {
         WriteOp::Set { key: key("a"), value: Value::try_from("v").unwrap(), expiry }.into()
     };
@@ -101,12 +100,13 @@ fn commands() -> Vec<Command> {
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = encode_vals(&vals()).unwrap();
     let call = Call { reads: reads(), ..Call::new(key("c"), component, "f".into(), args) };
-    let upload = Upload { name: name(), bytes: Bytes::from_static(b"wasm") };
+    let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"wasm") };
     let txn = TxnId { begun: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
     let (prepare_ids, time) = (vec![(SHARD, 4)], Timestamp::new(300));
     let decision = Decision::Commit { branch: Branch::Then, prepare_ids, time };
     let scheduled = Call { reads: vec![], ..call.clone() };
     let (first, every_ms) = (FirstRun::After(300), Some(3_000));
+    let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
     vec![
         Command::Schedule(NewSchedule { name: name(), call: scheduled, first, every_ms }),
         Command::Unschedule { name: name() },
@@ -118,7 +118,7 @@ fn commands() -> Vec<Command> {
             decision: decision.clone(),
             answer: CommitReply::Results(vec![]),
         }),
-        Command::Decide(Decide { txn, decision, answer: ran_across() }),
+        Command::Decide(Decide { txn, decision, answer: ran_cross_shard() }),
         Command::Finish(Finish { txn, prepare_id: Some(4), branch: None, time: None }),
         Command::Conclude(Box::new(Outcome::Refused(Refusal::AttemptOver))),
         Command::Forget(vec![txn, txn]),
@@ -191,7 +191,7 @@ fn outcomes() -> Vec<Outcome> {
     ]
 }
 
-fn ran_across() -> CommitReply {
+fn ran_cross_shard() -> CommitReply {
     CommitReply::Function(Box::new(FunctionRun {
         named: ComponentRef::Name(Name::new("n").unwrap()),
         key: key("k"),
@@ -221,7 +221,7 @@ fn requests() -> Vec<Request> {
     };
     let write = |command| Request::Write { shard: SHARD, request: Some(request_id()), command };
     let across =
-        Request::Across { shard: SHARD, request: request_id(), transact: Default::default() };
+        Request::CrossShard { shard: SHARD, request: request_id(), transact: Default::default() };
     let is_call = |command| match command {
         Command::Call(call) => Some(call),
         _ => None,
@@ -410,7 +410,7 @@ fn vals() -> Vec<Val> {
     vec![text, list, Val::Bool(true)]
 }
 
-/// Everything that is promised of bytes that are to be a `T`.
+/// Checks all decoding guarantees for type `T`.
 fn check_as<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     bytes: &[u8],
 ) -> Result<(), TestCaseError> {
@@ -436,7 +436,7 @@ fn check_vals(bytes: &[u8]) -> Result<(), TestCaseError> {
     let (asked, decoded) = allocated(|| decode_vals(&bytes));
     prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
     if let Ok(vals) = decoded {
-        // Floats need not equal themselves: what is written must be.
+        // A float may not equal itself, so compare the encodings.
         let again = encode_vals(&vals).unwrap();
         prop_assert_eq!(encode_vals(&decode_vals(&again).unwrap()).unwrap(), again);
     }

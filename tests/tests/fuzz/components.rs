@@ -1,7 +1,7 @@
 //! Uploads of components with mutated bytes: real ones of the examples, and small ones.
 //!
-//! The upload check never panics and ends soon. What it lets through compiles, or is found unfit by
-//! its bytes alone, without a fault of the host: that would stop replicas instead of refusing an
+//! The upload check terminates quickly and never panics. An accepted component either compiles or
+//! is rejected based only on its bytes. A host fault would stop replicas instead of rejecting the
 //! upload.
 
 use std::cell::Cell;
@@ -15,9 +15,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
-/// Far above what the check of a component of this size takes in a debug build on a busy machine.
+/// Far longer than validating such a component takes in a debug build on a busy machine.
 const CHECK_MAX: Duration = Duration::from_secs(5);
-/// Components that pass and are compiled: compiling takes longest.
+/// Maximum number of valid components to compile, since compiling is the slowest step.
 const COMPILED_MAX: usize = 100;
 
 /// A component with one function and most kinds of sections, small enough that mutations hit them.
@@ -45,7 +45,7 @@ fn small() -> Vec<u8> {
     wat::parse_str(text).unwrap()
 }
 
-/// Checks one; whether it passes.
+/// Returns true if the component passes validation.
 fn checked(bytes: &[u8]) -> bool {
     let began = Instant::now();
     let is_good = check(bytes).is_ok();
@@ -79,8 +79,8 @@ fn fuzz(valid: Vec<u8>, cases: u32) {
     println!("{} of {cases} passed and were compiled, {} unfit", passed.get(), unfit.get());
 }
 
-/// Found by mutation, which repeated an alias, so that the export got the index of an import. That
-/// is valid, and passed; then wasmtime could not compile it, and nobody was told why.
+/// Found by a mutation that duplicated an alias, giving the export an import's index. The component
+/// was valid and passed the check, but wasmtime failed to compile it and no reason was reported.
 #[test]
 fn fuzz_components_import_that_is_exported_again_is_refused() {
     let text = r#"(component

@@ -1,7 +1,7 @@
-//! Frames of the wire from hostile streams: random, mutated, cut, and with huge announced lengths.
+//! Wire frames from malicious streams: random, mutated, truncated, or with huge declared lengths.
 //!
-//! Each ends in frames or a typed error, without a panic, however the bytes are portioned, and
-//! without memory for what is announced and never comes.
+//! Each stream yields frames or a typed error however it is split, without panicking or allocating
+//! for announced data that never arrives.
 
 use aspen_net::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX, READ_BYTES};
 use aspen_net::{Frame, FrameDecoder, FrameError, FrameKind, encode_frames};
@@ -28,7 +28,7 @@ fn valid() -> Vec<Vec<u8>> {
     frames.into_iter().map(|frame| encode_frames([frame]).concat()).chain([all]).collect()
 }
 
-/// Returns the frames of a stream that arrives in portions, and the error that ends it, if any.
+/// Returns the frames of a chunked stream and its terminating error, if any.
 fn decode(bytes: &[u8], portion: usize, limit: usize) -> (Vec<Frame>, Option<FrameError>) {
     let mut decoder = FrameDecoder::new(limit);
     let mut frames = vec![];
@@ -45,13 +45,13 @@ fn decode(bytes: &[u8], portion: usize, limit: usize) -> (Vec<Frame>, Option<Fra
     (frames, None)
 }
 
-/// Decodes in several portions; what is promised of every stream is checked here.
+/// Decodes in chunks and checks the guarantees that hold for every stream.
 fn check(bytes: &[u8], portion: usize) -> Result<(), TestCaseError> {
     for limit in [HELLO_BYTES_MAX, FRAME_BYTES_MAX] {
         let (asked, (frames, error)) = allocated(|| decode(bytes, portion, limit));
         let (whole, whole_error) = decode(bytes, bytes.len().max(1), limit);
         prop_assert_eq!((&frames, &error), (&whole, &whole_error));
-        // One block of room per portion at the worst, and a copy of what came.
+        // At worst, one buffer block per portion plus a copy of the input.
         let bound = (4 + bytes.len().div_ceil(portion)) * 2 * (READ_BYTES + bytes.len());
         prop_assert!(asked <= bound, "{asked} bytes asked for, {} received", bytes.len());
         let again = encode_frames(frames.clone()).concat();
@@ -80,7 +80,7 @@ proptest! {
         check(&bytes, portion)?;
     }
 
-    /// Any length word, in front of a good kind and a few bytes.
+    /// An arbitrary length prefix, followed by a valid kind and a few bytes.
     #[test]
     fn fuzz_frames_announced_lengths_cost_nothing(
         length in prop_oneof![any::<u32>(), 0..64u32, 8_388_500..8_388_700u32],

@@ -1,4 +1,4 @@
-//! Hostile bytes: whatever reads what others wrote ends in a value or a typed error.
+//! Fuzz tests: every decoder of untrusted input returns a value or a typed error.
 
 #![cfg(not(madsim))]
 
@@ -8,7 +8,7 @@ mod access;
 mod codec;
 mod components;
 mod frames;
-mod packs;
+mod batches;
 mod texts;
 
 #[global_allocator]

@@ -1,7 +1,7 @@
-//! Texts that users pass on, tickets, scan tokens and watch tokens, damaged by hand or on purpose.
+//! Fuzzes the strings that users pass around: tickets, scan tokens and watch tokens.
 //!
-//! A damaged text is a typed error. What is read is written again as the same thing, also when the
-//! checksum is right and its maker meant harm.
+//! A corrupt string yields a typed error. Anything that parses round-trips, even malicious input
+//! with a valid checksum.
 
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -14,7 +14,7 @@ use aspen_net::{PeerAddr, PeerId, Secret, Ticket};
 use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
-/// The memory that reading a text may ask for: copies of the text, and the texts of errors.
+/// Memory that parsing may allocate for copies of the input and error messages.
 const ASKED_BYTES_MAX: usize = 64 << 10;
 
 fn ticket() -> Ticket {
@@ -32,16 +32,16 @@ fn token() -> ScanToken {
 }
 
 fn watch_token() -> WatchToken {
-    let told = (0..3).map(|shard| (ShardId::new(shard), Revision::new(300)));
-    WatchToken::new(7, KeyRange::prefix("some/"), told.collect())
+    let reported = (0..3).map(|shard| (ShardId::new(shard), Revision::new(300)));
+    WatchToken::new(7, KeyRange::prefix("some/"), reported.collect())
 }
 
-/// Mutated text: bytes that are no UTF-8 become characters that no text has.
+/// Mutated strings. Invalid UTF-8 becomes replacement characters.
 fn texts(valid: String) -> impl Strategy<Value = String> {
     mutated(vec![valid.into_bytes()]).prop_map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The text of a ticket with this content, with a right checksum.
+/// Encodes `content` as a ticket with a valid checksum.
 fn sealed_ticket(content: &[u8]) -> String {
     let checksum = (seahash(content) as u32).to_be_bytes();
     let bits: String = content.iter().chain(&checksum).map(|byte| format!("{byte:08b}")).collect();
@@ -54,14 +54,14 @@ fn sealed_ticket(content: &[u8]) -> String {
     format!("aspen1{text}")
 }
 
-/// The text of a token with this content, with a right checksum.
+/// Encodes `content` as a token with a valid checksum.
 fn sealed_token(kind: &str, content: &[u8]) -> String {
     let checksum = seahash(content).to_be_bytes();
     let hex: String = checksum.iter().chain(content).map(|byte| format!("{byte:02x}")).collect();
     format!("{kind}1-{hex}")
 }
 
-/// Version and content of a ticket, as its text has them before the checksum.
+/// The version and payload of a ticket, without the checksum.
 fn ticket_content() -> Vec<u8> {
     let text = ticket().to_string();
     let digit = |letter: u8| match letter {
@@ -101,7 +101,7 @@ where
 }
 
 #[test]
-fn fuzz_texts_are_sealed_as_the_program_seals_them() {
+fn fuzz_texts_are_sealed_as_the_binary_seals_them() {
     assert_eq!(sealed_ticket(&ticket_content()), ticket().to_string());
     assert_eq!(sealed_token("scan", &encode(&token())), token().to_string());
     assert_eq!(sealed_token("watch", &encode(&watch_token())), watch_token().to_string());
@@ -118,21 +118,21 @@ proptest! {
     }
 
     #[test]
-    fn fuzz_texts_damaged_tickets_are_refused(text in texts(ticket().to_string())) {
+    fn fuzz_texts_corrupt_tickets_are_refused(text in texts(ticket().to_string())) {
         if let Some(read) = read_ticket(&text)? {
             prop_assert_eq!(read, ticket());
         }
     }
 
     #[test]
-    fn fuzz_texts_damaged_tokens_are_refused(text in texts(token().to_string())) {
+    fn fuzz_texts_corrupt_tokens_are_refused(text in texts(token().to_string())) {
         if let Some(read) = read_token::<ScanToken>(&text)? {
             prop_assert_eq!(read, token());
         }
     }
 
     #[test]
-    fn fuzz_texts_damaged_watch_tokens_are_refused(text in texts(watch_token().to_string())) {
+    fn fuzz_texts_corrupt_watch_tokens_are_refused(text in texts(watch_token().to_string())) {
         if let Some(read) = read_token::<WatchToken>(&text)? {
             prop_assert_eq!(read, watch_token());
         }

@@ -1,4 +1,4 @@
-//! The checker of histories, on histories by hand, at random, and against the definition.
+//! Tests the history checker with handwritten and random histories, and against the definition.
 
 #![cfg(not(madsim))]
 

@@ -1,7 +1,7 @@
-//! Random histories: right ones always pass, and one thing changed in them is always found.
+//! Random histories: valid ones always pass, and a single mutation is always detected.
 //!
-//! The right ones come from executing transactions one after the other. What is changed is chosen
-//! where it certainly breaks a rule: a stale read, say, only if time rules the older state out.
+//! Valid histories come from serial execution. Each mutation is applied only where it is certain to
+//! violate a rule: for example, a stale read only where real-time order excludes the older state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,11 +32,11 @@ fn plan() -> impl Strategy<Value = Plan> {
     let steps = prop::collection::vec(step(), 1..6);
     let around = (0..1_000u64, 0..1_000u64);
     (steps, outcome, any::<bool>(), prop::bool::weighted(0.9), around).prop_map(
-        |(steps, outcome, happens, is_told, around)| Plan {
+        |(steps, outcome, happens, is_reported, around)| Plan {
             steps,
             outcome,
             happens,
-            is_told,
+            is_reported,
             around,
         },
     )
@@ -85,15 +85,15 @@ fn random(seed: u64, transactions: usize, with_deletes: bool) -> History {
 enum Change {
     /// A read gets a record that was replaced before it began.
     ReadStale,
-    /// A read gets a record of a transaction that began after it was over.
+    /// A read returns a record from a transaction that started after the read completed.
     ReadFuture,
     /// A transaction that writes what it read gets an older record.
     LoseUpdate,
     /// A scan does not show a key that was there before it began.
     HideScanned,
-    /// The writer of what was read aborted.
+    /// A read returns a record from an aborted transaction.
     Abort,
-    /// A value is read that nobody wrote.
+    /// A read returns a value that was never written.
     Invent,
     /// A record is read at another mod revision.
     Duplicate,
@@ -101,7 +101,7 @@ enum Change {
     Recount,
     /// A record is read that was written before it was created.
     Recreate,
-    /// The writer of what was read wrote the key once more.
+    /// A read returns a value that its writer later overwrote.
     Overwrite,
 }
 
@@ -173,7 +173,7 @@ impl<'a> Origins<'a> {
             let mut own = BTreeSet::new();
             for operation in &transaction.operations {
                 match operation {
-                    // A transaction that did not happen never stored the records that it read of itself.
+                    // A transaction that did not commit never stored the writes that it read back.
                     Operation::Get { key, found: Some(record) } if !own.contains(key) => {
                         let records = origins.records.entry(key).or_default();
                         records.insert(record.mod_revision, record);
@@ -222,7 +222,7 @@ impl<'a> Origins<'a> {
     }
 }
 
-/// Every place where a change certainly breaks a rule.
+/// Every position where a mutation is certain to violate a rule.
 fn sites(history: &History, change: Change) -> Vec<Site> {
     let origins = Origins::new(history);
     if change == Change::HideScanned {
@@ -267,7 +267,7 @@ fn sites(history: &History, change: Change) -> Vec<Site> {
                 let mod_revision = record.mod_revision + 1_000;
                 sites.push(read(Record { mod_revision, ..record.clone() }));
             }
-            Change::Recount if is_told(origins.transaction(writer)) => {
+            Change::Recount if is_reported(origins.transaction(writer)) => {
                 sites.push(read(Record { version: record.version + 1, ..record.clone() }));
             }
             Change::Recount => {}
@@ -287,7 +287,7 @@ fn sites(history: &History, change: Change) -> Vec<Site> {
     sites
 }
 
-fn is_told(transaction: &Transaction) -> bool {
+fn is_reported(transaction: &Transaction) -> bool {
     transaction.operations.iter().all(|operation| match operation {
         Operation::Set { version, .. } | Operation::Delete { version, .. } => version.is_some(),
         Operation::Get { .. } | Operation::Scan { .. } => true,
@@ -317,7 +317,7 @@ fn hidden(origins: &Origins<'_>) -> Vec<Site> {
     sites
 }
 
-/// Each change is possible in most histories, so that the test above tests something.
+/// Each mutation applies to most histories, so the test above is not vacuous.
 #[test]
 fn history_changes_have_places() {
     for change in CHANGES {

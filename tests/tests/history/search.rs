@@ -1,10 +1,9 @@
-//! The checker against the definition: small histories, and a search through all their orders.
+//! Compares the checker with an exhaustive search over all orderings of small histories.
 //!
-//! A history is strictly serializable if executing its transactions one by one in some order, which
-//! time must allow, gives everyone what he was given; those of unknown outcome may be left out. The
-//! search tries every order. Histories come from an execution, with a few things changed at random,
-//! so that many are right. Whatever the checker calls a violation, no order explains. What it
-//! misses are, most of all, revisions of a shard that do not add up over several keys.
+//! A history is strictly serializable if some serial order consistent with real time reproduces
+//! every result; transactions with unknown outcomes may be omitted. The search tries every order.
+//! Histories are lightly mutated executions, so many are valid. No order may explain a reported
+//! violation. The checker mainly misses shard revisions that are inconsistent across keys.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use aspen_tests::history::{
 const TRANSACTIONS: u64 = 7;
 const KEYS: u8 = 2;
 
-/// A history that may be right or wrong.
+/// A history that may or may not be valid.
 fn random(seed: u64) -> History {
     let mut choices = Choices::new(seed);
     let plan = |choices: &mut Choices| {
@@ -23,7 +22,7 @@ fn random(seed: u64) -> History {
         plan.steps.truncate(3);
         match choices.below(5) {
             0 => plan.outcome = Outcome::Unknown,
-            1 => plan.is_told = false,
+            1 => plan.is_reported = false,
             _ => {}
         }
         plan
@@ -37,7 +36,7 @@ fn random(seed: u64) -> History {
     history
 }
 
-/// Changes one thing: an interval, an outcome, a version that was told, or what was read.
+/// Changes one interval, outcome, reported version or read result.
 fn change(history: &mut History, choices: &mut Choices) {
     let reads = history.transactions.iter().flat_map(|transaction| &transaction.operations);
     let pool: Vec<(String, Record)> = reads.filter_map(record_of).collect();
@@ -81,17 +80,17 @@ fn record_of(operation: &Operation) -> Option<(String, Record)> {
     }
 }
 
-/// The store in the middle of an order.
+/// The state partway through a serial order.
 #[derive(Clone, Default)]
 struct State {
     records: BTreeMap<String, Record>,
     revision: u64,
-    /// Every record that there was.
+    /// Every record that has ever existed.
     past: Vec<(String, Record)>,
 }
 
 impl State {
-    /// Executes a transaction, if that gives it what it was given.
+    /// Executes a transaction if its results match the recorded ones.
     fn execute(&self, transaction: &Transaction) -> Option<State> {
         let mut state = self.clone();
         let next = self.revision + 1;
@@ -112,17 +111,17 @@ impl State {
                         create_revision: old.map_or(next, |old| old.create_revision),
                         mod_revision: next,
                     };
-                    let told = version.is_none_or(|told| told == record.version);
+                    let reported = version.is_none_or(|reported| reported == record.version);
                     state.records.insert(key.clone(), record);
                     state.revision = next;
-                    told
+                    reported
                 }
                 Operation::Delete { key, version } => {
                     let old = state.records.remove(key).map_or(0, |old| old.version);
                     if old > 0 {
                         state.revision = next;
                     }
-                    version.is_none_or(|told| told == old)
+                    version.is_none_or(|reported| reported == old)
                 }
             };
             if !fits {
@@ -130,7 +129,7 @@ impl State {
             }
         }
         if let Outcome::Committed { revisions } = &transaction.outcome
-            && revisions.values().any(|told| *told != state.revision)
+            && revisions.values().any(|reported| *reported != state.revision)
         {
             return None;
         }
@@ -138,7 +137,7 @@ impl State {
         Some(state)
     }
 
-    /// Returns true if each record that a transaction without effect read was there at some moment.
+    /// Returns true if every record read by a transaction with no effect existed at some point.
     fn has_seen(&self, transaction: &Transaction) -> bool {
         let mut own: Vec<&str> = vec![];
         transaction.operations.iter().all(|operation| {
@@ -160,7 +159,7 @@ impl State {
 fn explains(history: &History, state: &State, left: &[usize]) -> bool {
     let transaction = |at: &usize| &history.transactions[*at];
     let may_stay_out = |at: &usize| !matches!(transaction(at).outcome, Outcome::Committed { .. });
-    // Reads without effect may be of any state: a complete order is judged with all of them.
+    // Transactions with no effect may read any state, so check them against the complete order.
     if left.iter().all(|at| may_stay_out(at) && state.has_seen(transaction(at))) {
         return true;
     }

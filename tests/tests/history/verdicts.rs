@@ -1,7 +1,7 @@
-//! The checker of histories: each anomaly by its name, and the same history without it.
+//! Tests the history checker on each named anomaly and on the same history without it.
 //!
-//! Histories are written by hand, as small as they can be. Ticks say who overlaps whom: `t(3, 9)` is
-//! a transaction invoked at 3 and completed at 9. Random ones are in `random.rs`.
+//! Histories are handwritten and minimal. Ticks define overlap: `t(3, 9)` is a transaction invoked
+//! at 3 and completed at 9. Random histories are in `random.rs`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use aspen_tests::history::{
     History, Kind, Operation, Outcome, Record, Recorder, Report, Transaction, check,
 };
 
-/// A transaction in the making; committed, unless it says otherwise.
+/// A transaction builder. The outcome defaults to committed.
 #[derive(Clone)]
 struct T(Transaction);
 
@@ -70,7 +70,7 @@ impl T {
         self
     }
 
-    /// Nobody knows whether it happened; so nobody was told versions.
+    /// Marks the outcome as unknown, so no versions are reported.
     fn unknown(mut self) -> T {
         self.0.outcome = Outcome::Unknown;
         for operation in &mut self.0.operations {
@@ -145,7 +145,7 @@ fn history_stale_read_is_found() {
     let found = finds(Kind::StaleRead, &common, &[stale(5)], &[stale(4)]);
     let text = found.violations[0].to_string();
     assert_eq!(text, STALE_READ);
-    // Absence is as stale, and so is a read older than another read.
+    // A read of an absent key can also be stale, as can a read older than a previous read.
     let absent = |from| t(from, 9).absent("x");
     finds(Kind::StaleRead, &common, &[absent(3)], &[absent(2)]);
     let scan = |from| t(from, 9).scan("a", "z", &[]);
@@ -166,7 +166,7 @@ const STALE_READ: &str = r#"stale read: each before the next: T1, T2, T1
   T1 before T2: T1 was over at 4, T2 began at 5
   T2 before T1: T2 saw x from before T1 wrote it at s0:r2"#;
 
-/// Between creations and deletions it is not known which absence was read; time may still say.
+/// With repeated creates and deletes, an absent read is ambiguous unless timing resolves it.
 #[test]
 fn history_stale_absence_is_found_only_if_certain() {
     let common = [
@@ -198,7 +198,7 @@ fn history_phantom_is_found() {
     let bad = t(2, 11).scan("k", "l", &[]).set("k2", "b", 1).at(2);
     let good = t(2, 11).scan("k", "l", &[("k1", ("a", 1, 1, 1))]).set("k2", "b", 1).at(2);
     finds(Kind::Phantom, &common, &[bad], &[good]);
-    // Out of the range is no phantom.
+    // A key outside the range is not a phantom.
     passes(&[&common[..], &[t(2, 11).scan("k2", "l", &[]).set("k2", "b", 1).at(2)]].concat());
 }
 
@@ -218,7 +218,7 @@ fn history_duplicate_write_is_found() {
     let bad = [t(1, 9).set("x", "a", 2).at(2), t(10, 11).get("x", ("a", 2, 1, 2))];
     let good = [t(1, 9).set("x", "a", 1).at(1), t(10, 11).get("x", ("a", 1, 1, 1))];
     finds(Kind::DuplicateWrite, std::slice::from_ref(&first), &bad, &good);
-    // Of unknown outcome, and seen twice.
+    // A write with an unknown outcome is observed twice.
     let common = [t(1, 9).set("x", "a", 0).unknown(), first];
     let (bad, good) = (t(4, 5).get("x", ("a", 2, 1, 2)), t(4, 5).get("x", ("a", 1, 1, 1)));
     finds(Kind::DuplicateWrite, &common, &[bad], &[good]);
@@ -233,7 +233,7 @@ fn history_version_gap_is_found() {
     let may = t(2, 3).set("x", "c", 0).unknown();
     let proven = passes(&[common[0].clone(), may, next(3, 3)]);
     assert_eq!(proven.proven, 1, "only it can have written in between");
-    // A value that was written before it began is not its work.
+    // It cannot have written a value that existed before it started.
     let late = |from| t(from, from + 1).set("x", "c", 0).unknown();
     finds(Kind::WriteOrder, &[&common[..], &[next(3, 3)]].concat(), &[late(5)], &[late(4)]);
 }
@@ -246,7 +246,7 @@ fn history_lost_write_is_found() {
     finds(Kind::LostWrite, &common, &[next(1)], &deleted);
     let may = t(3, 4).delete("x", 0).unknown();
     assert_eq!(passes(&[common[0].clone(), may, next(1)]).proven, 1);
-    // A reader tells of the new creation.
+    // A read reveals that the key was recreated.
     let next = [t(5, 6).set("x", "b", 0).unknown(), t(7, 8).get("x", ("b", 1, 3, 3))];
     finds(Kind::LostWrite, &common, &next, &[&[deleted[0].clone()], &next[..]].concat());
 }
@@ -272,7 +272,7 @@ fn history_non_monotonic_versions_are_found() {
     finds(Kind::NonMonotonicVersions, &common, &[twice(3)], &[twice(4)]);
     let removed = |version| t(5, 6).delete("x", version).at(3);
     finds(Kind::NonMonotonicVersions, &common, &[removed(1)], &[removed(2)]);
-    // Created after it was written; created by a write that others came before.
+    // The create revision is later than the write, or is not that of the first write.
     let read = |created| t(2, 6).get("x", ("b", 2, created, 2));
     finds(Kind::NonMonotonicVersions, &common, &[read(3)], &[read(1)]);
     finds(Kind::NonMonotonicVersions, &common, &[read(2)], &[read(1)]);
@@ -309,14 +309,14 @@ fn history_read_skew_is_found() {
     let read = |y| t(4, 8).get("x", ("a", 2, 1, 2)).get("y", y);
     let (bad, good) = (read(("0", 1, 1, 1)), read(("a", 2, 1, 2)));
     finds(Kind::ReadSkew, &common, &[write.clone(), bad.clone()], &[write.clone(), good.clone()]);
-    // Its outcome is not known, but half of it was seen: so all of it was there.
+    // Its outcome is unknown, but half of it was observed, so all of it must have committed.
     let write = write.unknown();
     finds(Kind::ReadSkew, &common, &[write.clone(), bad.clone()], &[write, good]);
     // One transaction reads a key twice.
     let twice = |kind, t: T| finds(kind, &common, &[t.get("x", ("0", 1, 1, 1))], &[]);
     twice(Kind::ReadSkew, t(1, 8).absent("x"));
     twice(Kind::Phantom, t(1, 8).scan("w", "y", &[]));
-    // A transaction that aborted need not have read at one moment.
+    // An aborted transaction need not have read a consistent snapshot.
     passes(&[common[0].clone(), t(3, 9).set("x", "a", 2).set("y", "a", 2).at(2), bad.aborted()]);
 }
 
@@ -357,7 +357,7 @@ fn history_transaction_is_whole_on_a_shard() {
     finds(Kind::TornTransaction, &common, &bad, &good);
 }
 
-/// Two keys on two shards: revisions of one say nothing of the other.
+/// Two keys on two shards, whose revisions are independent.
 #[test]
 fn history_cycle_over_two_shards_is_found() {
     let router = ShardRouter::new(2).unwrap();
@@ -388,7 +388,7 @@ fn history_cycle_over_two_shards_is_found() {
     let second = |seen| t(11, 18).get(y, seen).set(x, "b", 2).at_shard(0, 2);
     let (bad, good) = (second(("a", 1, 1, 1)), second(("b", 2, 1, 2)));
     finds_on(2, Kind::WriteSkew, &common, &[bad], &[good]);
-    // On one shard no transaction may be in two places; on two it must not matter.
+    // A transaction has one revision per shard, which may differ between shards.
     let seen = t(20, 21).get(x, ("a", 1, 7, 7)).get(y, ("a", 1, 3, 3));
     let unknown = T(Transaction { outcome: Outcome::Unknown, ..write("a", (0, 0)).0 }).unknown();
     assert!(report(2, &[unknown, seen]).is_good());

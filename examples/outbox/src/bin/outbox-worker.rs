@@ -1,7 +1,8 @@
-//! Delivers the orders of one shop: `outbox-worker SHOP TICKET`, with the path of a cluster's ticket.
+//! Delivers a shop's orders: `outbox-worker SHOP TICKET`, where `TICKET` is the path to a ticket.
 //!
-//! Here a delivery is a printed line. A worker that is killed after the line and before the commit prints it again, so
-//! the line has the number of the order. The count in the store has each order once. Several workers take turns.
+//! In this example, delivery means printing a line. A worker killed between printing and committing
+//! prints the line again, so it includes the order number. The stored count includes each order
+//! exactly once. Only one worker is active at a time.
 
 use std::error::Error;
 use std::time::Duration;
@@ -21,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::connect(&std::fs::read_to_string(ticket)?).await?;
     let (start, end) = keys.orders().bounds_below();
     let orders = KeyRange { start: start.into(), end: Some(end.into()) };
-    // Orders that came before the first worker are delivered too.
+    // Orders placed before the first worker started are also delivered.
     let takeover = Duration::from_secs(1);
     let options = ConsumerOptions { from: WatchFrom::Start, takeover, ..Default::default() };
     let mut consumer = client.consumer(shop, orders, options)?;

@@ -1,4 +1,4 @@
-//! [`Client`]: a client whose requests meet faults.
+//! [`Client`]: a client whose requests are subject to injected faults.
 
 use std::cell::RefCell;
 use std::fmt::Debug;
@@ -9,7 +9,7 @@ use std::task::Poll;
 
 use super::world::{Fault, World};
 
-/// Attempts at a request. The last meets no fault.
+/// Maximum attempts per request. The last attempt is fault-free.
 const ATTEMPTS_MAX: u32 = 6;
 
 /// The reason why a client has no result.
@@ -17,7 +17,8 @@ const ATTEMPTS_MAX: u32 = 6;
 pub enum CallError<E> {
     /// The function returned its error; it wrote nothing.
     Aborted(E),
-    /// No answer came in time: the call was applied, or will be later, or never.
+    /// The request timed out. The call may have been applied, may be applied later, or may never
+    /// be.
     Unknown,
 }
 
@@ -33,8 +34,8 @@ impl Client {
         Self { world, id }
     }
 
-    /// Calls a function as a client of the cluster does. The function may run several times, so it takes its
-    /// arguments anew each time; it is applied at most once.
+    /// Calls a function as a cluster client would. The closure may run several times, so it must
+    /// not consume its arguments; its writes are applied at most once.
     pub async fn call<T, E>(
         &self,
         function: impl Fn() -> Result<T, E> + 'static,
@@ -44,7 +45,7 @@ impl Client {
         E: Debug + 'static,
     {
         let function = Rc::new(function);
-        // The outcome that the shard remembers of this request.
+        // The outcome that the shard has recorded for this request.
         let mut applied = None;
         let mut attempt = 0;
         loop {
@@ -57,7 +58,7 @@ impl Client {
         }
     }
 
-    /// Asks once. Returns `None` if no answer comes and the client asks again.
+    /// Makes one attempt. Returns `None` if there is no response and the client should retry.
     fn ask<T: Debug + 'static, E: Debug + 'static>(
         &self,
         attempt: u32,
@@ -72,7 +73,7 @@ impl Client {
             Fault::Crash => world.say(self.id, "crash and restart"),
             Fault::Unknown => {
                 world.say(self.id, "gives up and does not know");
-                // The request is applied already, or on its way, or lost.
+                // The request is already applied, still in flight, or lost.
                 if applied.is_none() && world.random.below(2) == 0 {
                     world.late.push(Box::pin(self.clone().apply_late(function.clone())));
                 }
@@ -90,7 +91,7 @@ impl Client {
         None
     }
 
-    /// Returns a number below `bound`, from the seed: for choices of a client.
+    /// Returns a seeded random number below `bound`, for use in client decisions.
     pub fn pick(&self, bound: u64) -> u64 {
         self.world.borrow_mut().random.below(bound)
     }
@@ -103,7 +104,7 @@ impl Client {
     }
 }
 
-/// Lets the other clients go on.
+/// Yields to the other clients.
 async fn turn() {
     let mut has_waited = false;
     poll_fn(|_| match mem::replace(&mut has_waited, true) {

@@ -1,4 +1,4 @@
-//! A source of numbers that follow from a seed.
+//! A seeded random number generator.
 
 /// SplitMix64 (Steele, Lea and Flood, 2014): small, and every seed is a good one.
 pub(super) struct Random(u64);

@@ -8,7 +8,7 @@ use std::task::{Context, Waker};
 use super::client::Client;
 use super::world::{Task, World};
 
-/// Steps after which a client is said to wait for something that never comes.
+/// Number of steps after which a client is considered stuck.
 const STEPS_MAX: u64 = 1_000_000;
 
 /// A shard, and the clients that use it.
@@ -19,30 +19,31 @@ pub struct Sim {
 }
 
 impl Sim {
-    /// An empty shard whose faults all follow from the seed.
+    /// Creates an empty shard whose faults are determined by the seed.
     pub fn seed(seed: u64) -> Self {
         let world = Rc::new(RefCell::new(World::new(seed)));
         Self { world, tasks: vec![], clients: 0 }
     }
 
-    /// Lets calls of clients use keys of any tag: see [`Harness::across`](crate::testing::Harness::across).
+    /// Allows client calls to use keys with any tag; see
+    /// [`Harness::across`](crate::testing::Harness::across).
     pub fn across(&mut self) {
-        self.world.borrow_mut().shard.set_across();
+        self.world.borrow_mut().shard.set_cross_shard();
     }
 
-    /// Makes a call at once and without faults, to prepare the shard or to look at it. The call may use keys of
-    /// any tag.
+    /// Runs a call immediately and without faults, to set up or inspect the shard. The call may use
+    /// keys with any tag.
     pub fn call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.world.borrow_mut().shard.look(|shard| shard.call(function))
     }
 
-    /// Runs `holds` from now on after each call that was applied. It reads with `store`, as a function
-    /// does, and panics if the data is wrong.
+    /// Registers `holds` to run after each applied call. It should read through `store` and panic
+    /// if the data is invalid.
     pub fn invariant(&mut self, holds: impl Fn() + 'static) {
         self.world.borrow_mut().invariants.push(Rc::new(holds));
     }
 
-    /// Adds a client. It does nothing before [`Sim::run`], and may await nothing but its calls.
+    /// Adds a client. It starts when [`Sim::run`] is called and may only await its own calls.
     pub fn client<F: Future<Output = ()> + 'static>(&mut self, work: impl FnOnce(Client) -> F) {
         self.clients += 1;
         let client = Client::new(self.world.clone(), self.clients);
@@ -53,7 +54,7 @@ impl Sim {
     pub fn run(&mut self) {
         let mut context = Context::from_waker(Waker::noop());
         for step in 0.. {
-            assert!(step < STEPS_MAX, "clients wait for something that is no call");
+            assert!(step < STEPS_MAX, "clients wait for something that is not a call");
             let mut world = self.world.borrow_mut();
             self.tasks.append(&mut world.late);
             if self.tasks.is_empty() {
@@ -68,7 +69,7 @@ impl Sim {
         }
     }
 
-    /// Returns the steps so far, and forgets them.
+    /// Returns and clears the recorded steps.
     pub(super) fn take_steps(&mut self) -> Vec<String> {
         mem::take(&mut self.world.borrow_mut().steps)
     }

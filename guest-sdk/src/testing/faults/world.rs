@@ -1,4 +1,4 @@
-//! [`World`]: the shard under faults, its clock and its source of chance.
+//! [`World`]: the simulated shard, its clock and its random number generator.
 
 use std::fmt::Debug;
 use std::panic::resume_unwind;
@@ -8,28 +8,28 @@ use std::rc::Rc;
 use super::random::Random;
 use crate::testing::Harness;
 
-/// The time when a simulation starts: no real one, but not zero.
+/// An arbitrary nonzero start time for the simulation.
 const START_MS: u64 = 1_700_000_000_000;
-/// A jump of the clock is up to two to the power of this, in ms: a little more than an hour.
+/// Log2 of the maximum clock jump in milliseconds (just over an hour).
 const JUMP_BITS_MAX: u64 = 22;
-/// Host calls of a function before its node crashes; a longer function crashes among its first.
+/// Maximum host calls before an injected crash; longer functions crash early.
 const HOST_CALLS_MAX: u64 = 12;
 
-/// A client's work, under way.
+/// A running client task.
 pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The shard, and the faults to come.
+/// The shard and its fault injection state.
 pub(super) struct World {
     pub shard: Harness,
     time_ms: u64,
     pub random: Random,
     pub invariants: Vec<Rc<dyn Fn()>>,
-    /// Calls of clients that gave up: they are applied later.
+    /// Calls that timed out on the client and will be applied later.
     pub late: Vec<Task>,
     pub steps: Vec<String>,
 }
 
-/// The fault of a request. Half of the requests meet one.
+/// A fault injected into a request. Half of all requests get one.
 pub(super) enum Fault {
     None,
     RequestLost,
@@ -39,7 +39,7 @@ pub(super) enum Fault {
 }
 
 impl World {
-    /// An empty shard whose faults all follow from the seed.
+    /// Creates an empty shard whose faults are determined by the seed.
     pub(super) fn new(seed: u64) -> Self {
         let mut shard = Harness::new();
         shard.set_time(START_MS);
@@ -91,7 +91,7 @@ impl World {
         self.shard.crash_in(host_calls, function);
     }
 
-    /// Lets the clock go on, sometimes.
+    /// Occasionally advances the clock.
     pub(super) fn jump_clock(&mut self) {
         if self.random.below(4) == 0 {
             let bits = self.random.below(JUMP_BITS_MAX + 1);
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    /// Draws the fault of the next request.
+    /// Picks the fault for the next request.
     pub(super) fn draw_fault(&mut self) -> Fault {
         match self.random.below(16) {
             0..8 => Fault::None,
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Notes a step.
+    /// Records a step.
     pub(super) fn say(&mut self, client: u8, what: &str) {
         let after_ms = self.time_ms - START_MS;
         self.steps.push(format!("{after_ms} ms, client {client}: {what}"));

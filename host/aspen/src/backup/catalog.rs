@@ -1,12 +1,12 @@
-//! The catalog in a backup: names, schedules, settings and the access policy, with their history.
+//! A backup's catalog: aliases, schedules, settings and the access policy, with their history.
 //!
-//! A listing is never of exactly the time that is restored. So each listing comes with the undo
-//! records of the recent changes, and [`Functions::rewind`] takes it back to that time.
+//! A listing is never taken at exactly the restore time. Each one therefore includes undo records
+//! for recent changes, which [`Functions::rewind`] uses to roll it back.
 
 use std::collections::BTreeMap;
 
 use aspen_core::access::{Policy, Tenant};
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::{Caller, CallerPrincipal, ComponentRef, Name, ShardId, Timestamp};
 use aspen_core::key::{Key, Pattern, escape, unescape};
@@ -18,23 +18,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::print::exact_time;
 
-/// The components, names, schedules, settings and access policy of a cluster.
+/// A cluster's components, aliases, schedules, settings and access policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Functions {
     /// The SHA-256 of each component, 64 hex digits. Its file is `component-SHA256.wasm`.
     pub components: Vec<String>,
     pub names: Vec<AliasContent>,
     pub schedules: Vec<ScheduleContent>,
-    /// The bounds of the change log; `None` while they are in the encrypted file.
+    /// Change log retention, or `None` if it is stored in the encrypted file.
     pub retention: Option<Retention>,
-    /// The limits of quotas, by prefix.
+    /// Quota limits by prefix.
     pub quotas: BTreeMap<Pattern, QuotaLimit>,
     pub policy: Policy,
     /// The changes before the listing, the oldest first.
     pub undo: Vec<Undo>,
     /// The known differences from the cluster, as sentences for the operator.
     pub differences: Vec<String>,
-    /// The encrypted file that has all this instead.
+    /// The encrypted file that holds these fields instead, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<String>,
 }
@@ -43,34 +43,34 @@ pub struct Functions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AliasContent {
     pub name: String,
-    /// The components that the name pointed to, the present one last.
+    /// The components that the alias has pointed to, ending with the current one.
     pub history: Vec<String>,
-    /// The component that gets a share of the calls, and the share of a hundred.
+    /// The canary component and the percentage of calls it receives.
     pub canary: Option<(String, u8)>,
     /// The components that tenants deployed, each with its default key scope.
     pub deployers: BTreeMap<String, Tenant>,
 }
 
-/// A call that the cluster makes by itself.
+/// A scheduled call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleContent {
     pub name: String,
     /// The key of the call, as `aspen scan` prints it.
     pub key: String,
-    /// A name, or `sha256:` and a hash.
+    /// An alias, or `sha256:` followed by a hash.
     pub component: String,
     pub function: String,
     /// The arguments as Aspen encodes them, in hex.
     pub args: String,
-    /// The public key of the client that made the schedule, in hex.
+    /// The public key of the client that created the schedule, in hex.
     pub caller: String,
-    /// The name and the roles that the client had then.
+    /// The client's name and roles at that time.
     pub principal: Option<CallerPrincipal>,
-    /// The keys that the function may touch; `null`: every key.
-    pub reach: Option<Vec<Pattern>>,
+    /// The keys that the function may access, or `null` for all keys.
+    pub key_scope: Option<Vec<Pattern>>,
     /// The next run, in milliseconds since 1970.
     pub due: u64,
-    /// Milliseconds between two runs; `null`: one run.
+    /// Milliseconds between runs, or `null` to run once.
     pub every_ms: Option<u64>,
     /// The number of runs so far.
     pub runs: u64,
@@ -100,7 +100,7 @@ impl Functions {
     /// Undoes the changes later than `time`.
     pub fn rewind(&mut self, time: Timestamp, router: ShardRouter) {
         let undo = std::mem::take(&mut self.undo).into_iter().rev();
-        let is_undone = |undo: &Undo| undo.time > time.get() && !is_planted(Defect::LateCatalog);
+        let is_undone = |undo: &Undo| undo.time > time.get() && !is_injected(Bug::LateCatalog);
         for Undo { time: changed, before } in undo.filter(is_undone) {
             match before {
                 Before::Name(name, alias) => {
@@ -125,7 +125,7 @@ impl Functions {
         }
     }
 
-    /// Returns the components that the names mention, now or before an undo record.
+    /// Returns the components referenced by aliases, including those in undo records.
     pub fn mentioned(&self) -> impl Iterator<Item = &String> {
         let earlier = self.undo.iter().filter_map(|undo| match &undo.before {
             Before::Name(_, alias) => alias.as_ref(),
@@ -135,7 +135,7 @@ impl Functions {
         aliases.flat_map(|it| it.history.iter().chain(it.canary.iter().map(|(hash, _)| hash)))
     }
 
-    /// Removes the mentions of components that the cluster had deleted before they were saved.
+    /// Removes references to components that the cluster deleted before they could be saved.
     pub fn drop_unsaved_components(&mut self) {
         let Functions { components, names, differences, .. } = self;
         names.retain_mut(|AliasContent { name, history, canary, .. }| {
@@ -156,8 +156,8 @@ impl Functions {
 }
 
 impl Undo {
-    /// Describes a change of a shard's catalog. Names and the retention are the same on every
-    /// shard, so only those of the first count.
+    /// Converts a change to a shard's catalog. Aliases and retention are identical on every shard,
+    /// so they are taken only from the first.
     pub fn new(shard: ShardId, change: CatalogChange) -> Option<Undo> {
         let before = match change.before {
             CatalogItem::Alias(..) | CatalogItem::Retention(_) if shard.get() > 0 => return None,
@@ -201,14 +201,14 @@ impl ScheduleContent {
             args: HEXLOWER.encode(&call.args),
             caller: HEXLOWER.encode(caller.as_bytes()),
             principal: call.scope.principal.as_deref().cloned(),
-            reach: call.scope.keys.clone(),
+            key_scope: call.scope.keys.clone(),
             due: due.get(),
             every_ms: *every_ms,
             runs: *runs,
         }
     }
 
-    /// Returns the schedule; `None` if the description makes no sense.
+    /// Returns the schedule, or `None` if the description is invalid.
     pub fn schedule(&self) -> Option<(Name, Schedule)> {
         let component: ComponentRef = self.component.parse().ok()?;
         let call = Call {
@@ -218,7 +218,7 @@ impl ScheduleContent {
             args: HEXLOWER.decode(self.args.as_bytes()).ok()?.into(),
             reads: vec![],
             scope: CallScope {
-                keys: self.reach.clone(),
+                keys: self.key_scope.clone(),
                 principal: self.principal.clone().map(Box::new),
                 single_tag: false,
             },

@@ -1,12 +1,13 @@
-//! The segments of a followed backup: every change since following began, in order.
+//! The segments of a continuous backup, which hold every change since it started, in order.
 //!
 //! ```text
-//! changes/segment-1.json   after 07:59:50, until 08:00:10   names its files: changes and leases
+//! changes/segment-1.json   after 07:59:50, until 08:00:10   lists its change and lease files
 //!         segment-2.json   after 08:00:10, until 08:00:20
 //! ```
 //!
-//! Promises that a segment has all changes of its time, and that a missing one is noticed: each begins where the one
-//! before ends, and numbers go up by one. Manifests are written last.
+//! Guarantees that a segment covers all changes in its interval and that missing segments are
+//! detected: segments are contiguous in time and numbered consecutively. Manifests are written
+//! last.
 
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, ResultExt, ensure};
@@ -14,31 +15,32 @@ use snafu::{OptionExt, ResultExt, ensure};
 use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
-use super::manifest::{FORM, Part, read, write};
+use super::manifest::{FORMAT, Part, read, write};
 
-/// The folder of the segments in that of a followed backup.
+/// The subdirectory that holds a continuous backup's segments.
 pub const CHANGES: &str = "changes";
 
-/// The changes of a time.
+/// The changes in one time interval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
-    pub form: u32,
+    pub format: u32,
     /// The cluster, 32 hex digits.
     pub cluster: String,
     /// The public keys for which the backup is encrypted, in order.
     pub recipients: Vec<String>,
     pub number: u64,
-    /// True: no earlier segment has changes that are later than `after`.
+    /// True if no earlier segment contains changes later than `after`.
     pub is_first: bool,
-    /// The segment has every change whose commit time is later than this, in milliseconds since 1970 ...
+    /// Exclusive start of the commit times covered, in milliseconds since 1970.
     pub after: u64,
-    /// ... up to this one, but for those that the segment before has. It may have some of the next segment's time.
+    /// Inclusive end of the commit times covered. A segment may also contain some changes from the
+    /// next interval; the next segment then omits them.
     pub until: u64,
-    /// The token from which a watch goes on.
+    /// The token for resuming the watch.
     pub token: String,
-    /// The files with the changes, in order of revisions for each shard.
+    /// The change files, in revision order for each shard.
     pub changes: Vec<Part>,
-    /// The file with the leases that no earlier segment of the same run has.
+    /// The file of leases not saved by an earlier segment in the same run.
     pub leases: Option<Part>,
     /// The catalog at the end of the segment, and how to undo its changes since `after`.
     #[serde(flatten)]
@@ -50,7 +52,7 @@ impl Segment {
     pub fn first(cluster: String, number: u64, after: u64) -> Segment {
         let (recipients, token, changes, leases, functions) = Default::default();
         Segment {
-            form: FORM,
+            format: FORMAT,
             cluster,
             recipients,
             number,
@@ -64,17 +66,17 @@ impl Segment {
         }
     }
 
-    /// Reads the segment of this number.
+    /// Reads the segment with the given number.
     pub fn read(files: &Files, number: u64) -> Result<Segment, BackupError> {
         let name = manifest_name(number);
-        let path = files.folder().join(&name);
+        let path = files.directory().join(&name);
         let segment: Segment = read(files, &name)?.context(MissingSnafu { path: &path })?;
         let reason = format!("it is segment {}", segment.number);
-        ensure!(segment.number == number, DamagedSnafu { path, reason });
+        ensure!(segment.number == number, CorruptSnafu { path, reason });
         Ok(segment)
     }
 
-    /// Writes the manifest: the segment counts from now on.
+    /// Commits the segment by writing its manifest.
     pub fn save(&self, files: &Files) -> Result<(), BackupError> {
         write(files, &manifest_name(self.number), self)
     }
@@ -83,12 +85,12 @@ impl Segment {
     pub fn remove(&self, files: &Files) -> Result<(), BackupError> {
         let parts = self.changes.iter().chain(&self.leases).map(|part| &part.file);
         let others = parts.chain(&self.functions.encrypted);
-        // The manifest first: what is left after a crash does not count.
+        // Remove the manifest first so that files left by a crash are ignored.
         let manifest = manifest_name(self.number);
         [&manifest].into_iter().chain(others).try_for_each(|name| files.remove(name))
     }
 
-    /// Returns whether `next` goes on where this segment ends.
+    /// Returns true if `next` starts where this segment ends.
     pub fn is_before(&self, next: &Segment) -> bool {
         (self.number + 1, self.until, &self.cluster) == (next.number, next.after, &next.cluster)
     }
@@ -108,7 +110,8 @@ pub fn readable(files: &Files) -> Result<impl DoubleEndedIterator<Item = Segment
     Ok(numbers(files)?.into_iter().filter_map(move |number| Segment::read(files, number).ok()))
 }
 
-/// Returns true if the chain began, or began anew, after `time`: it then lacks changes since that time.
+/// Returns true if the chain started or restarted after `time`, so that some later changes are
+/// missing.
 pub fn begins_after(files: &Files, time: u64) -> Result<bool, BackupError> {
     for number in numbers(files)?.into_iter().rev() {
         // A chain cannot continue through a corrupt segment.
@@ -122,7 +125,7 @@ pub fn begins_after(files: &Files, time: u64) -> Result<bool, BackupError> {
 
 /// Returns the numbers in the names of files, in order.
 pub fn numbered(files: &Files, before: &str, behind: &str) -> Result<Vec<u64>, BackupError> {
-    let path = files.folder();
+    let path = files.directory();
     if !path.exists() {
         return Ok(vec![]);
     }
@@ -144,8 +147,8 @@ mod tests {
 
     #[test]
     fn chain_begins_after_a_time_before_its_latest_gap() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = Files::new(folder.path(), Keys::default());
+        let directory = tempfile::tempdir().unwrap();
+        let files = Files::new(directory.path(), Keys::default());
         assert!(!begins_after(&files, 5).unwrap(), "no segment");
         for (number, is_first, after) in [(1, true, 10), (2, true, 30), (3, false, 40)] {
             let segment = Segment::first("c".into(), number, after);

@@ -1,12 +1,13 @@
-//! The changes of a followed backup: which keys each revision changed, and to what.
+//! The changes in a continuous backup: the keys each revision modified, and their new values.
 //!
 //! ```text
 //! change set   u16 shard | u64 revision | u64 commit time in ms | u32 number of changes | changes
-//! change       u8 kind: see `SavedChange` | record, as `part.rs` has it
-//! lease        u16 shard | lease, as `part.rs` has it
+//! change       u8 kind: see `SavedChange` | record: see `part.rs`
+//! lease        u16 shard | lease: see `part.rs`
 //! ```
 //!
-//! Numbers are little-endian. Leaves out the values before, and the causes: a restore needs neither.
+//! Numbers are little-endian. Out of scope: previous values and causes, which a restore does not
+//! need.
 
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
@@ -17,10 +18,10 @@ use super::part::{
     LEASE_BYTES, LeaseEntry, PartReader, PartWriter, RECORD_HEAD, number, record_entry,
 };
 
-/// Bytes of a change set without its changes.
+/// Size of a change set header in bytes.
 const SET_HEAD: usize = 22;
 
-/// A change set as a backup has it.
+/// A change set as stored in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedSet {
     pub shard: ShardId,
@@ -29,14 +30,14 @@ pub struct SavedSet {
     pub changes: Vec<(Key, SavedChange)>,
 }
 
-/// A change of a key, with its number in the file.
+/// A change to a key. Each variant lists its code in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SavedChange {
     /// 0: the key was removed.
     Removed,
-    /// 1: it was written; 2: it was written and kept its value, which the image does not have.
+    /// 1: the key was written; 2: it was written with an unchanged value, which the image omits.
     Written(Image),
-    /// 3: it was removed because its lease, or its time to live, was over.
+    /// 3: the key was removed because its lease or TTL expired.
     Ended,
 }
 
@@ -72,13 +73,13 @@ impl PartWriter {
 }
 
 impl PartReader {
-    /// Reads the next change set; `None` at the end of a file that is as it was written.
+    /// Reads the next change set, or returns `None` at the end of an intact file.
     pub fn change_set(&mut self) -> Result<Option<SavedSet>, BackupError> {
         let Some(head) = self.entry::<SET_HEAD>()? else { return Ok(None) };
         let shard = ShardId::new(u16::from_le_bytes([head[0], head[1]]));
         let (revision, time) = (Revision::new(number(&head, 2)), Timestamp::new(number(&head, 10)));
         let count = u32::from_le_bytes([head[18], head[19], head[20], head[21]]);
-        // The count may be wrong: nothing is reserved for it.
+        // The count may be corrupt, so do not preallocate.
         let mut changes = vec![];
         for _ in 0..count {
             let mut head = [0; 1 + RECORD_HEAD];
@@ -93,14 +94,14 @@ impl PartReader {
                     1 => SavedChange::Written(image),
                     2 => SavedChange::Written(Image { value: None, ..image }),
                     3 => SavedChange::Ended,
-                    _ => return self.damaged("a change is of no kind"),
+                    _ => return self.corrupt("a change is of no kind"),
                 },
             ));
         }
         Ok(Some(SavedSet { shard, revision, time, changes }))
     }
 
-    /// Reads the next lease of a shard; `None` at the end of a file that is as it was written.
+    /// Reads the next lease and its shard, or returns `None` at the end of an intact file.
     pub fn lease_of(&mut self) -> Result<Option<(ShardId, LeaseEntry)>, BackupError> {
         let Some([low, high, lease @ ..]) = self.entry::<{ 2 + LEASE_BYTES }>()? else {
             return Ok(None);

@@ -1,7 +1,7 @@
-//! Checking a backup. It is good if it restores: every file matches its manifest, no segment is
-//! missing, and the latest point in time has a whole backup and all changes since then.
+//! Backup verification. A backup is valid if every file matches its manifest, no segment is
+//! missing, and the latest point in time is covered by a full backup and all subsequent changes.
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::Timestamp;
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
@@ -14,31 +14,31 @@ use super::files::Files;
 use super::functions::{check_schedules, decrypt, read_component};
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Totals};
-use super::moment::{all_bases, find, ranges, with_ranges};
 use super::part::PartReader;
 use super::restore::Restorable;
+use super::restore_point::{all_bases, find, ranges, with_ranges};
 
-/// A backup that is as it was written.
+/// The report for a successfully verified backup.
 #[derive(Debug)]
 pub struct CheckReport {
     /// The cluster, 32 hex digits.
     pub cluster: String,
     /// The differences from the cluster that a restore of the latest point in time reports.
     pub differences: Vec<String>,
-    /// The size of the newest whole backup.
+    /// The size of the newest full backup.
     pub totals: Totals,
-    /// The records hash of the last moment, if that is the moment of a whole backup.
+    /// The records hash at the latest point in time, if a full backup was taken at that time.
     pub hash: Option<RecordsHash>,
-    /// The times of which every moment can be restored: first and last moment of each.
+    /// The restorable time ranges, each with an inclusive start and end.
     pub ranges: Vec<(Timestamp, Timestamp)>,
 }
 
-/// Reads a whole backup; fails at the first file that is not as it was written. Calls `progress` after each file.
+/// Reads the entire backup and fails on the first corrupt file. Calls `progress` after each file.
 pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, BackupError> {
     let bases = all_bases(files)?.into_iter().collect::<Result<Vec<_>, _>>();
     let bases = bases.map_err(|error| with_ranges(files, error))?;
     let Some((_, newest)) = bases.last() else {
-        return IncompleteSnafu { path: files.folder() }.fail();
+        return IncompleteSnafu { path: files.directory() }.fail();
     };
     let totals = newest.totals();
     for (base, manifest) in &bases {
@@ -46,14 +46,17 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
     }
     let changes = files.inside(CHANGES);
     let numbers = numbers(&changes)?;
-    let is_trusted = is_planted(Defect::TrustChecksums);
+    let is_trusted = is_injected(Bug::TrustChecksums);
     for number in numbers.first().map_or(0, |first| *first)..numbers.last().map_or(0, |it| it + 1) {
         let segment = match Segment::read(&changes, number) {
             Err(BackupError::Missing { .. }) if is_trusted => continue,
             segment => segment.map_err(|error| with_ranges(files, error))?,
         };
         let reason = format!("segment {number} has changes of another cluster");
-        ensure!(segment.cluster == newest.cluster, DamagedSnafu { path: changes.folder(), reason });
+        ensure!(
+            segment.cluster == newest.cluster,
+            CorruptSnafu { path: changes.directory(), reason }
+        );
         check_segment(&changes, &segment, &progress)?;
     }
     let differences = match Restorable::find(files, None) {
@@ -66,10 +69,10 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
     Ok(CheckReport { cluster: newest.cluster.clone(), differences, totals, hash, ranges })
 }
 
-/// Returns the cluster and the latest point in time of a backup, if all files for it exist and have
-/// their sizes. Needs no key.
+/// Returns a backup's cluster and latest point in time, if all required files exist with the
+/// expected sizes. Needs no key.
 pub fn latest(files: &Files) -> Result<(String, Timestamp), BackupError> {
-    find(files, None).map(|moment| (moment.manifest.cluster, moment.time))
+    find(files, None).map(|restore_point| (restore_point.manifest.cluster, restore_point.time))
 }
 
 fn check_base(
@@ -88,7 +91,7 @@ fn check_base(
                     && last.as_ref() < Some(&key)
                     && record.mod_revision.get() <= content.revision;
                 let reason = format!("{key} does not belong there");
-                ensure!(is_good, DamagedSnafu { path: files.folder().join(&part.file), reason });
+                ensure!(is_good, CorruptSnafu { path: files.directory().join(&part.file), reason });
                 hash.add(&key, &record);
                 last = Some(key);
             }

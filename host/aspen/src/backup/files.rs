@@ -1,8 +1,8 @@
-//! The folder of a backup, and the keys that encrypt and decrypt its files.
+//! The directory of a backup, and the keys that encrypt and decrypt its files.
 //!
-//! Encrypted files have the age format (age-encryption.org/v1) and its ending, `.age`. Promises that content reaches the
-//! disk encrypted, if there is a recipient. Manifests are not encrypted: whoever keeps a backup can see its size and
-//! age, and go on with it.
+//! Encrypted files use the age format (age-encryption.org/v1) and the `.age` extension. Guarantees
+//! that, if there is a recipient, content is encrypted before it reaches disk. Manifests are not
+//! encrypted, so anyone who stores a backup can see its size and age and resume it.
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
@@ -17,40 +17,40 @@ use snafu::{ResultExt, ensure};
 
 use super::error::*;
 
-/// The ending of encrypted files.
+/// The extension of encrypted files.
 const ENCRYPTED: &str = ".age";
 
-/// The keys of encrypted backups.
+/// Backup encryption keys.
 #[derive(Default)]
 pub struct Keys {
-    /// The public keys of those who can read new files; with none of them everybody can.
+    /// Public keys to encrypt new files for. If empty, files are not encrypted.
     pub recipients: Vec<x25519::Recipient>,
-    /// The secret keys for what is read.
+    /// Secret keys for decryption.
     pub identities: Vec<x25519::Identity>,
 }
 
-/// A folder with files of a backup.
+/// A directory of backup files.
 #[derive(Clone)]
 pub struct Files {
-    folder: PathBuf,
+    directory: PathBuf,
     keys: Arc<Keys>,
-    /// The archive that takes each complete file out of the folder.
+    /// The archive that completed files are moved into.
     stream: Option<Arc<Mutex<tar::Builder<Stdout>>>>,
 }
 
-/// A file that is written.
+/// A file open for writing.
 pub enum Sink {
     Plain(BufWriter<File>),
     Encrypted(StreamWriter<BufWriter<File>>),
 }
 
 impl Files {
-    /// Names a folder, which need not exist.
-    pub fn new(folder: &Path, keys: Keys) -> Files {
-        Files { folder: folder.to_path_buf(), keys: Arc::new(keys), stream: None }
+    /// Creates a handle to a directory, which need not exist.
+    pub fn new(directory: &Path, keys: Keys) -> Files {
+        Files { directory: directory.to_path_buf(), keys: Arc::new(keys), stream: None }
     }
 
-    /// Lets each complete file go to standard output, as a part of a tar archive.
+    /// Streams completed files to standard output as a tar archive.
     pub fn streamed(self) -> Files {
         let archive = tar::Builder::new(std::io::stdout());
         Files { stream: Some(Arc::new(Mutex::new(archive))), ..self }
@@ -60,25 +60,25 @@ impl Files {
     pub fn pass_on(&self, name: &str) -> Result<(), BackupError> {
         let Some(stream) = &self.stream else { return Ok(()) };
         let mut stream = stream.lock().expect("no panic while the lock is held");
-        let sent = stream.append_path_with_name(self.folder.join(name), name);
+        let sent = stream.append_path_with_name(self.directory.join(name), name);
         sent.and_then(|()| stream.get_mut().flush())
             .context(IoSnafu { what: "print", path: name })?;
         self.remove(name)
     }
 
-    /// Returns the folder of this name in this one.
+    /// Returns the subdirectory `name`.
     pub fn inside(&self, name: &str) -> Files {
-        Files { folder: self.folder.join(name), ..self.clone() }
+        Files { directory: self.directory.join(name), ..self.clone() }
     }
 
-    /// Returns the folder.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    /// Returns the directory.
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Creates the directory, and keeps other writers out until the returned file is dropped.
     pub fn lock(&self) -> Result<File, BackupError> {
-        let path = &self.folder;
+        let path = &self.directory;
         let opened = std::fs::create_dir_all(path).and_then(|()| File::open(path));
         let directory = opened.context(IoSnafu { what: "create", path })?;
         match directory.try_lock() {
@@ -99,21 +99,21 @@ impl Files {
         keys.into_iter().collect()
     }
 
-    /// Continues a backup that is encrypted for `recipients`. They belong to the backup: without
-    /// recipients of its own this takes them, and with other ones it fails.
+    /// Resumes a backup encrypted for `recipients`. Adopts them if none are configured, and fails
+    /// if different ones are.
     pub fn continued(&self, recipients: &[String]) -> Result<Files, BackupError> {
-        let path = &self.folder;
+        let path = &self.directory;
         let is_same = !self.encrypts() || self.recipients() == recipients;
         ensure!(is_same, OtherRecipientsSnafu { path, recipients });
         let parsed = recipients.iter().map(|key| key.parse()).collect::<Result<_, &str>>();
-        let recipients = parsed.or_else(|reason| DamagedSnafu { path, reason }.fail())?;
+        let recipients = parsed.or_else(|reason| CorruptSnafu { path, reason }.fail())?;
         let keys = Keys { recipients, identities: self.keys.identities.clone() };
         Ok(Files { keys: Arc::new(keys), ..self.clone() })
     }
 
     /// Fails unless [`Self::save`] wrote a file of this name, with any keys.
     pub fn must_have(&self, name: &str) -> Result<(), BackupError> {
-        let path = self.folder.join(self.present(name));
+        let path = self.directory.join(self.present(name));
         ensure!(path.exists(), MissingSnafu { path });
         Ok(())
     }
@@ -123,9 +123,9 @@ impl Files {
         if self.encrypts() { name + ENCRYPTED } else { name }
     }
 
-    /// Makes a file whose name [`Self::name`] returned.
+    /// Creates a file with a name returned by [`Self::name`].
     pub fn create(&self, name: &str) -> Result<Sink, BackupError> {
-        let path = self.folder.join(name);
+        let path = self.directory.join(name);
         let file = File::create(&path).context(IoSnafu { what: "create", path: &path })?;
         self.encrypt(BufWriter::new(file)).context(IoSnafu { what: "write", path })
     }
@@ -141,10 +141,10 @@ impl Files {
 
     /// Opens a file.
     pub fn open(&self, name: &str) -> Result<Box<dyn Read + Send>, BackupError> {
-        let path = self.folder.join(name);
-        // A manifest names files of its own folder.
+        let path = self.directory.join(name);
+        // A manifest may only refer to files in its own directory.
         let is_here = Path::new(name).file_name() == Some(name.as_ref());
-        ensure!(is_here, DamagedSnafu { path, reason: "it is not in the folder of the backup" });
+        ensure!(is_here, CorruptSnafu { path, reason: "it is not in the directory of the backup" });
         let file = File::open(&path).context(IoSnafu { what: "open", path: &path })?;
         let file = BufReader::new(file);
         if !name.ends_with(ENCRYPTED) {
@@ -158,58 +158,59 @@ impl Files {
         Ok(Box::new(decrypt().context(DecryptSnafu { path })?))
     }
 
-    /// Writes a whole file at once, in the place of an earlier one.
+    /// Writes a complete file, replacing any existing one.
     pub fn save(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         let name = self.name(name.into());
-        let path = self.folder.join(&name);
+        let path = self.directory.join(&name);
         let partial = format!("{name}.partial");
         let mut file = self.create(&partial)?;
         let written = file.write_all(bytes).and_then(|()| file.finish());
-        let renamed = written.and_then(|()| std::fs::rename(self.folder.join(partial), &path));
+        let renamed = written.and_then(|()| std::fs::rename(self.directory.join(partial), &path));
         renamed.context(IoSnafu { what: "write", path })?;
         self.pass_on(&name)
     }
 
     /// Returns whether [`Self::save`] wrote a file of this name.
     pub fn has(&self, name: &str) -> bool {
-        self.folder.join(self.name(name.into())).exists()
+        self.directory.join(self.name(name.into())).exists()
     }
 
-    /// Removes a file, if it is there.
+    /// Removes a file if it exists.
     pub fn remove(&self, name: &str) -> Result<(), BackupError> {
-        let path = self.folder.join(self.present(name));
+        let path = self.directory.join(self.present(name));
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => removed.context(IoSnafu { what: "remove", path }),
         }
     }
 
-    /// Returns the name with the ending that the file has: it may have been written with other keys.
+    /// Returns the name with the file's actual extension, since it may have been written with
+    /// different keys.
     fn present(&self, name: &str) -> String {
         let encrypted = format!("{name}{ENCRYPTED}");
-        if self.folder.join(&encrypted).exists() { encrypted } else { name.into() }
+        if self.directory.join(&encrypted).exists() { encrypted } else { name.into() }
     }
 
     /// Reads a whole file that [`Self::save`] wrote.
     pub fn load(&self, name: &str) -> Result<Vec<u8>, BackupError> {
         let name = self.present(name);
-        let (mut bytes, path) = (vec![], self.folder.join(&name));
+        let (mut bytes, path) = (vec![], self.directory.join(&name));
         let read = self.open(&name)?.read_to_end(&mut bytes);
         read.context(IoSnafu { what: "read", path })?;
         Ok(bytes)
     }
 
-    /// Writes a manifest, in the place of an earlier one.
+    /// Writes a manifest, replacing any existing one.
     pub fn replace(&self, name: &str, text: &[u8]) -> Result<(), BackupError> {
-        let path = self.folder.join(name);
+        let path = self.directory.join(name);
         replace_file(&path, text)
             .map_err(std::io::Error::other)
             .context(IoSnafu { what: "write", path })
     }
 
-    /// Reads a manifest; `None`: there is none.
+    /// Reads a manifest, or returns `None` if it does not exist.
     pub fn manifest(&self, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
-        let path = self.folder.join(name);
+        let path = self.directory.join(name);
         match std::fs::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             text => text.map(Some).context(IoSnafu { what: "read", path }),
@@ -218,7 +219,7 @@ impl Files {
 }
 
 impl Sink {
-    /// Ends the file; returns when it is on the disk.
+    /// Finishes the file and syncs it to disk.
     pub fn finish(self) -> std::io::Result<()> {
         let file = match self {
             Sink::Plain(file) => file,

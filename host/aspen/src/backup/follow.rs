@@ -1,13 +1,13 @@
-//! Following a cluster: a backup that goes on for as long as the program runs, a few seconds behind.
+//! Continuous backup, which trails the cluster by a few seconds for as long as the process runs.
 //!
 //! ```text
-//! changes   | watch from the last token | mark | segment with everything up to the mark | again after some seconds
-//! base      | a whole backup at the beginning, then every day; the ones before go when they are old
+//! changes   | watch from the last token | watermark | segment up to it | repeat every few seconds
+//! base      | a full backup at the start, then daily; old ones are pruned
 //! ```
 //!
-//! Promises a chain without a gap over ends of this program, of nodes and of connections, as long as the cluster keeps the
-//! changes meanwhile. After a longer time the chain has a gap, and another base is made at once. So is one if files
-//! disappear from the directory.
+//! Guarantees a gapless chain across process restarts, node failures and disconnects, as long as
+//! the cluster retains the intervening changes. A longer outage leaves a gap and immediately
+//! triggers a new base backup, as does the loss of files from the directory.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use aspen_client::{
     Client, KeyRange, RequestError, ShardId, Timestamp, Watch, WatchFrom, WatchOptions,
 };
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::LeaseId;
 use futures::future::{FutureExt, Shared};
 use snafu::{ResultExt, ensure};
@@ -31,55 +31,55 @@ use super::files::Files;
 use super::functions;
 use super::make::{Fallback, in_background, make_with};
 use super::manifest::{Manifest, Part, Totals, is_of_disk};
-use super::moment::{BASE, bases, find};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
+use super::restore_point::{BASE, bases, find};
 
-/// Bytes of changes that are written together.
+/// Size in bytes of a batch of changes.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// The time after which a step is tried again that failed.
+/// Delay before a failed step is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The time that saving the last changes may take after a stop.
+/// Timeout for saving the final changes on shutdown.
 const STOP_WAIT: Duration = Duration::from_secs(10);
 
-/// A check of the files is followed by a pause this many times as long: it takes 2% of a core.
+/// Ratio of pause to file check time, which limits checking to 2% of a core.
 const CHECK_PAUSE_FACTOR: u32 = 50;
 
-/// How to follow.
+/// Options for a continuous backup.
 #[derive(Clone, Copy, Debug)]
 pub struct FollowOptions {
     /// The time between two segments.
     pub every: Duration,
-    /// The time between two whole backups.
+    /// The interval between full backups.
     pub base_every: Duration,
-    /// The time for which every moment stays restorable; `None`: for ever.
+    /// The point-in-time recovery window, or `None` to keep everything.
     pub keep: Option<Duration>,
-    /// The rate of a whole backup, as for [`super::make()`].
+    /// The rate limit for full backups, as in [`super::make()`].
     pub rate: Option<u64>,
 }
 
-/// The progress of following.
+/// A progress event from a continuous backup.
 #[derive(Debug)]
 pub enum FollowEvent<'a> {
-    /// Changes up to a moment are saved. `is_restorable` is false while they lack a whole backup.
+    /// Changes up to `time` were saved. `is_restorable` is false until they have a base backup.
     Until { time: Timestamp, change_sets: u64, is_restorable: bool },
-    /// A whole backup is made.
+    /// A full backup completed.
     Base(&'a Manifest),
-    /// Part of a whole backup is made.
+    /// Part of a full backup was copied.
     Copied(Totals),
-    /// Something failed, and is tried again.
+    /// A step failed and will be retried.
     Failed(&'a BackupError),
 }
 
-/// Follows a cluster in a directory, or resumes an earlier run. When `stop` completes, it saves the
-/// changes up to that moment and returns. Fails only with an error that a retry cannot fix.
+/// Starts or resumes a continuous backup in a directory. When `stop` completes, saves the changes
+/// up to that point and returns. Fails only on non-retryable errors.
 pub async fn follow(
     client: &Client,
     files: &Files,
     options: FollowOptions,
     stop: impl Future<Output = ()>,
-    tell: impl Fn(FollowEvent<'_>),
+    report: impl Fn(FollowEvent<'_>),
 ) -> Result<(), BackupError> {
     let cluster = format!("{:032x}", client.cluster().await?.cluster);
     let (_lock, files) = open(files, &cluster)?;
@@ -88,10 +88,10 @@ pub async fn follow(
         loop {
             let ended = async {
                 let mut follower = Follower::begin(client, files, &cluster, progress).await?;
-                follower.run(options.every, progress, &stop, &tell).await
+                follower.run(options.every, progress, &stop, &report).await
             };
             match ended.await {
-                Err(error) if stop.peek().is_none() => fails(error, &tell).await?,
+                Err(error) if stop.peek().is_none() => fails(error, &report).await?,
                 Ok(()) if stop.peek().is_none() => {}
                 ended => return ended,
             }
@@ -103,36 +103,36 @@ pub async fn follow(
         let last = "the last changes are not saved; the same command resumes".into();
         Err(RequestError::Unreachable { waited: STOP_WAIT, last }.into())
     };
-    let whole = keep_base(client, files, options, progress, &tell);
+    let whole = keep_base(client, files, options, progress, &report);
     tokio::select! { biased; ended = changes => ended, ended = whole => ended, ended = late => ended }
 }
 
 /// The state that the two halves of [`follow`] share.
 #[derive(Default)]
 struct Progress {
-    /// The time since when changes are followed, once they are; 0 if since an earlier run.
+    /// The time at which change capture started, if it has; 0 if it started in an earlier run.
     since: Cell<Option<Timestamp>>,
-    /// The time of a whole backup from which the changes continue to the present.
+    /// The time of a full backup from which the chain of changes is unbroken.
     base: Cell<Option<u64>>,
-    /// Files are gone, so the chain must begin again.
+    /// Files are missing, so the chain must restart.
     is_broken: Cell<bool>,
 }
 
-/// Makes a whole backup whenever the changes lack one, or the newest is old.
+/// Takes a full backup whenever the chain has none or the latest is too old.
 async fn keep_base(
     client: &Client,
     files: &Files,
     options: FollowOptions,
     progress: &Progress,
-    tell: &impl Fn(FollowEvent<'_>),
+    report: &impl Fn(FollowEvent<'_>),
 ) -> Result<(), BackupError> {
     loop {
         let (begun, had) = (Instant::now(), progress.base.get());
         let checked = files.clone();
         let found = in_background(move || find(&checked, None)).await;
-        let found = found.map(|moment| moment.manifest.time);
+        let found = found.map(|restore_point| restore_point.manifest.time);
         if let (Err(error), Some(_)) = (&found, had) {
-            tell(FollowEvent::Failed(error));
+            report(FollowEvent::Failed(error));
             progress.since.set(None);
             progress.is_broken.set(true);
         }
@@ -141,24 +141,24 @@ async fn keep_base(
         progress.base.set(newest);
         let is_due = newest.is_none_or(|it| now().saturating_sub(it) >= millis(options.base_every));
         match since.filter(|_| is_due) {
-            Some(since) => match base(client, files, since, options, tell).await {
+            Some(since) => match base(client, files, since, options, report).await {
                 Ok(manifest) => progress.base.set(Some(manifest.time)),
-                Err(error) => fails(error, tell).await?,
+                Err(error) => fails(error, report).await?,
             },
             None => sleep(RETRY.max(begun.elapsed() * CHECK_PAUSE_FACTOR)).await,
         }
     }
 }
 
-/// Prepares the directory, and returns it with the recipients of the backup in it. Nobody else
-/// writes there until the returned file is dropped.
+/// Prepares the directory and returns it with the existing backup's recipients. It stays locked
+/// until the returned file is dropped.
 fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
-    let (path, changes) = (files.folder(), files.inside(CHANGES));
+    let (path, changes) = (files.directory(), files.inside(CHANGES));
     let file = files.lock()?;
     let is_new =
         path.read_dir().is_ok_and(|mut all| all.all(|it| it.is_ok_and(|it| is_of_disk(&it))));
-    ensure!(is_new || changes.folder().exists(), NotFollowedSnafu { path });
-    std::fs::create_dir_all(changes.folder()).context(IoSnafu { what: "create", path })?;
+    ensure!(is_new || changes.directory().exists(), NotFollowedSnafu { path });
+    std::fs::create_dir_all(changes.directory()).context(IoSnafu { what: "create", path })?;
     let of_base = |number: u64| {
         let base = files.inside(&format!("{BASE}{number}"));
         let found =
@@ -171,7 +171,7 @@ fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
             ensure!(saved == cluster, OtherClusterSnafu { path });
             Ok((file, files.continued(&recipients)?))
         }
-        // Without a readable manifest, nobody knows whether it was encrypted.
+        // Without a readable manifest, it is unknown whether the backup was encrypted.
         None => match numbers(&changes)?.last() {
             Some(last) => Segment::read(&changes, *last).map(|_| (file, files.clone())),
             None => Ok((file, files.clone())),
@@ -179,12 +179,12 @@ fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
     }
 }
 
-/// Tells an error and waits; returns one that does not go away.
-async fn fails(error: BackupError, tell: &impl Fn(FollowEvent<'_>)) -> Result<(), BackupError> {
+/// Reports a transient error and waits, or returns a permanent one.
+async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<(), BackupError> {
     if matches!(&error, BackupError::Request { source } if source.is_denied()) {
         return Err(error);
     }
-    tell(FollowEvent::Failed(&error));
+    report(FollowEvent::Failed(&error));
     sleep(RETRY).await;
     Ok(())
 }
@@ -202,11 +202,12 @@ struct Follower<'a> {
     client: &'a Client,
     files: Files,
     watch: Watch,
-    /// The last segment. Before the first one it only says where that begins, and has no token.
+    /// The last segment. Initially a placeholder with only a start time and no token.
     last: Segment,
     /// The catalog as of the last segment of this run, without undo records.
     functions: Functions,
-    /// The last lease of a time to live on each shard, and the shared leases, that a segment of this run has.
+    /// The leases already saved in this run: the last TTL lease on each shard, and the shared
+    /// leases.
     private: BTreeMap<ShardId, LeaseId>,
     shared: BTreeSet<LeaseId>,
 }
@@ -219,15 +220,15 @@ impl Follower<'_> {
         cluster: &str,
         progress: &Progress,
     ) -> Result<Follower<'a>, BackupError> {
-        let (files, path) = (files.inside(CHANGES), files.folder());
-        std::fs::create_dir_all(files.folder()).context(IoSnafu { what: "create", path })?;
+        let (files, path) = (files.inside(CHANGES), files.directory());
+        std::fs::create_dir_all(files.directory()).context(IoSnafu { what: "create", path })?;
         let number = numbers(&files)?.last().copied().unwrap_or(0);
         let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
         let from =
             |from| client.watch(KeyRange::all(), WatchOptions { from, ..Default::default() });
         let (functions, private, shared) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
-            let is_forgotten = is_planted(Defect::ForgetStart);
+            let is_forgotten = is_injected(Bug::ForgetStart);
             match from(if is_forgotten { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
                 Err(RequestError::Compacted { .. }) => {}
                 watch => {
@@ -252,14 +253,14 @@ impl Follower<'_> {
         every: Duration,
         progress: &Progress,
         stop: &Shared<impl Future<Output = ()>>,
-        tell: &impl Fn(FollowEvent<'_>),
+        report: &impl Fn(FollowEvent<'_>),
     ) -> Result<(), BackupError> {
         let mut is_last = false;
         loop {
             let (change_sets, time) = (self.step().await?, Timestamp::new(self.last.until));
             let both = progress.base.get().zip(progress.since.get());
             let is_restorable = both.is_some_and(|(base, since)| base >= since.get());
-            tell(FollowEvent::Until { time, change_sets, is_restorable });
+            report(FollowEvent::Until { time, change_sets, is_restorable });
             if is_last || progress.is_broken.get() {
                 return Ok(());
             }
@@ -270,7 +271,7 @@ impl Follower<'_> {
     /// Saves everything up to now. Returns the number of change sets.
     async fn step(&mut self) -> Result<u64, BackupError> {
         let mark = self.client.mark(KeyRange::all()).await?;
-        // After the mark, so that no name of its time is missing.
+        // List the catalog after taking the watermark, so that no alias from that time is missed.
         let after = Timestamp::new(self.last.until);
         let functions = functions::copy(self.client, &self.files, after).await?;
         let number = self.last.number + 1;
@@ -291,7 +292,7 @@ impl Follower<'_> {
         let is_quiet = changes.is_empty() && leases.is_none() && functions == self.functions;
         let last = self.last.clone();
         self.last = if is_quiet && !last.token.is_empty() {
-            // The last segment lasts longer.
+            // Extend the last segment.
             Segment { until, token, ..last }
         } else {
             self.functions = Functions { undo: vec![], ..functions.clone() };
@@ -310,7 +311,7 @@ impl Follower<'_> {
         for shard in self.client.router().all() {
             let last = self.private.entry(shard).or_default();
             for lease in self.client.leases(shard, *last).await?.1 {
-                // Those with a shard in their id come last, whatever they were asked after.
+                // Leases with a shard in their ID are listed last, regardless of the cursor.
                 let is_known = match lease.lease.shard() {
                     Some(_) => shared.insert(lease.lease) && self.shared.contains(&lease.lease),
                     None => std::mem::replace(last, lease.lease) == lease.lease,
@@ -341,23 +342,23 @@ async fn write(mut parts: PartFiles, sets: Vec<ChangeSet>) -> Result<PartFiles, 
     in_background(write).await
 }
 
-/// Makes a whole backup as of a moment not before `since`, and removes what is too old.
+/// Takes a full backup as of `since` or later, and prunes expired data.
 async fn base(
     client: &Client,
     files: &Files,
     since: Timestamp,
     options: FollowOptions,
-    tell: &impl Fn(FollowEvent<'_>),
+    report: &impl Fn(FollowEvent<'_>),
 ) -> Result<Manifest, BackupError> {
     let last = numbered(files, BASE, "")?.last().copied().unwrap_or(0);
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
     let make = |files: Files| async move {
-        let progress = |size| tell(FollowEvent::Copied(size));
+        let progress = |size| report(FollowEvent::Copied(size));
         make_with(client, &files, options.rate, Fallback::None, progress).await
     };
     let unfinished = named(last);
     let is_unfinished =
-        unfinished.folder().exists() && matches!(Manifest::find(&unfinished), Ok(None));
+        unfinished.directory().exists() && matches!(Manifest::find(&unfinished), Ok(None));
     // The chain may have begun again in this run, or in an earlier one.
     let can_resume = match Manifest::read_begun(&unfinished) {
         Ok(Some(begun)) => {
@@ -366,20 +367,20 @@ async fn base(
         Ok(None) | Err(_) => false,
     };
     if is_unfinished && !can_resume {
-        let path = unfinished.folder();
+        let path = unfinished.directory();
         std::fs::remove_dir_all(path).context(IoSnafu { what: "remove", path })?;
     }
     let manifest = make(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
-    tell(FollowEvent::Base(&manifest));
+    report(FollowEvent::Base(&manifest));
     let first = options.keep.map(|keep| now().saturating_sub(millis(keep)));
-    // The backup is made all the same, and the next one tries again.
+    // The backup has still succeeded, and the next one retries the pruning.
     if let Some(Err(error)) = first.map(|first| prune(files, first)) {
-        tell(FollowEvent::Failed(&error));
+        report(FollowEvent::Failed(&error));
     }
     Ok(manifest)
 }
 
-/// Removes what no moment from `first` on needs.
+/// Removes files that are not needed to restore to `first` or later.
 fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
     let mut bases = bases(files)?;
     let Some(needed) = bases.iter().rposition(|(_, manifest)| manifest.time <= first) else {
@@ -392,7 +393,7 @@ fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
     }
     let changes = files.inside(CHANGES);
     let mut numbers = numbers(&changes)?;
-    // From the last one the next run goes on.
+    // Keep the last segment, from which the next run resumes.
     numbers.pop();
     let mut before: Option<Segment> = None;
     for number in numbers {
@@ -400,7 +401,7 @@ fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
         if segment.until > time {
             break;
         }
-        // The last one that ends before the whole backup may have changes that are later.
+        // The last segment that ends before the full backup may contain later changes.
         if let Some(before) = before.replace(segment) {
             before.remove(&changes)?;
         }

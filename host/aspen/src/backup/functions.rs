@@ -1,6 +1,6 @@
-//! Components, names, schedules and settings in a backup.
+//! Components, aliases, schedules and settings in a backup.
 //!
-//! Promises that each component is there once, by its hash, and is read only if it has that hash.
+//! Guarantees that each component is stored once under its hash and is verified when read.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ fn unless_gone<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestE
     }
 }
 
-/// Encrypts the names and schedules into the file `name`, if the backup is encrypted.
+/// Encrypts the aliases and schedules into the file `name` if the backup is encrypted.
 pub fn encrypt(
     files: &Files,
     functions: Functions,
@@ -69,16 +69,16 @@ pub fn encrypt(
     if !files.encrypts() {
         return Ok(functions);
     }
-    let text = serde_json::to_vec(&functions).context(ManifestSnafu { path: files.folder() })?;
+    let text = serde_json::to_vec(&functions).context(ManifestSnafu { path: files.directory() })?;
     files.save(&name, &text)?;
     Ok(Functions { encrypted: Some(name), ..Functions::default() })
 }
 
-/// Returns the names and schedules, decrypted if they are encrypted.
+/// Returns the aliases and schedules, decrypting them if necessary.
 pub fn decrypt(files: &Files, functions: &Functions) -> Result<Functions, BackupError> {
     let Some(name) = &functions.encrypted else { return Ok(functions.clone()) };
     let text = files.load(name)?;
-    serde_json::from_slice(&text).context(ManifestSnafu { path: files.folder().join(name) })
+    serde_json::from_slice(&text).context(ManifestSnafu { path: files.directory().join(name) })
 }
 
 /// Reads a component and compares it with its hash.
@@ -86,12 +86,12 @@ pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupE
     let name = component_file(component);
     let bytes = files.load(&name)?;
     let (is_same, path) =
-        (ComponentHash::of(&bytes).to_string() == component, files.folder().join(name));
-    ensure!(is_same, DamagedSnafu { path, reason: "it is another component than its name says" });
+        (ComponentHash::of(&bytes).to_string() == component, files.directory().join(name));
+    ensure!(is_same, CorruptSnafu { path, reason: "it is another component than its name says" });
     Ok(bytes)
 }
 
-/// Restores the settings, and uploads the components, so that each name points to those that it pointed to.
+/// Restores the settings and uploads the components, preserving each alias's history.
 pub async fn restore(
     files: &Files,
     functions: &Functions,
@@ -105,7 +105,7 @@ pub async fn restore(
         client.set_quota(prefix, Some(*limit)).await.context(WriteSnafu { what: "the quotas" })?;
     }
     restore_names(&client, files, &functions.names).await?;
-    // After the names: the policy may require signatures, and those are not in the backup.
+    // Restore the policy after the aliases: it may require signatures, which are not backed up.
     Ok(restore_policy(&client, &functions.policy).await?)
 }
 
@@ -117,7 +117,7 @@ async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), RequestE
         client.change_access(AccessChange::SetRole { role, permissions }).await?;
     }
     for (names, keys) in policy.key_scopes.clone() {
-        client.change_access(AccessChange::SetReach { names, keys }).await?;
+        client.change_access(AccessChange::SetKeyScope { names, keys }).await?;
     }
     for (prefix, units) in &policy.budgets {
         client.set_budget(prefix, Some(*units)).await?;
@@ -125,10 +125,12 @@ async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), RequestE
     Ok(())
 }
 
-/// Gives each name its history and its canary, and no other entry.
+/// Restores each alias's history and canary without adding extra entries.
 ///
-/// A component is stored only while a name mentions it, and an upload adds to the history. So a spare name holds a canary that
-/// is in no history, for a moment. Names with such a canary come first. They are fewer than the components, so the spare fits.
+/// A component is stored only while an alias references it, and each upload adds a history entry. A
+/// canary that appears in no history is therefore held briefly by a temporary alias. Aliases with
+/// such canaries are restored first; there are fewer of them than components, so the temporary
+/// alias is within the limit.
 async fn restore_names(
     client: &Client,
     files: &Files,
@@ -183,9 +185,9 @@ async fn set_canary(
     name: &AliasContent,
 ) -> Result<(), BackupError> {
     let Some((component, percent)) = &name.canary else { return Ok(()) };
-    let reason = format!("the canary of {} is no hash", name.name);
+    let reason = format!("the canary of {} is not a hash", name.name);
     let canary =
-        component_hash(component).context(DamagedSnafu { path: files.folder(), reason })?;
+        component_hash(component).context(CorruptSnafu { path: files.directory(), reason })?;
     client.canary(&name.name, Some((canary, *percent))).await.context(writing(name))
 }
 
@@ -193,11 +195,11 @@ fn writing(name: &AliasContent) -> WriteSnafu<String> {
     WriteSnafu { what: format!("the name {}", name.name) }
 }
 
-/// Fails if the description of a schedule makes no sense.
+/// Fails if any schedule description is invalid.
 pub fn check_schedules(files: &Files, functions: &Functions) -> Result<(), BackupError> {
     for content in &functions.schedules {
         let reason = format!("the schedule {} cannot be read", content.name);
-        ensure!(content.schedule().is_some(), DamagedSnafu { path: files.folder(), reason });
+        ensure!(content.schedule().is_some(), CorruptSnafu { path: files.directory(), reason });
     }
     Ok(())
 }

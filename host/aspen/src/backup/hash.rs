@@ -1,8 +1,9 @@
-//! The records hash: one figure by which a cluster, its backup and the restored cluster are compared.
+//! The records hash, used to compare a cluster, its backup and the restored cluster.
 //!
-//! The hash is the exclusive or of the SHA-256 of each record, so order and shards do not matter (XHASH: Bellare and Micciancio,
-//! "A New Paradigm for Collision-free Hashing", 1997). It finds accidents, and does not stand against an attacker. Leaves out
-//! sessions, tombstones and the digest of the log. The state hash has these, so no new cluster has the state hash of another.
+//! The hash is the XOR of each record's SHA-256, so it is independent of order and sharding (XHASH:
+//! Bellare and Micciancio, "A New Paradigm for Collision-free Hashing", 1997). It detects
+//! accidental corruption but not tampering. Out of scope: sessions, tombstones and the log digest.
+//! The state hash covers those, so it always differs in a new cluster.
 
 use std::fmt;
 
@@ -15,13 +16,13 @@ use super::files::Files;
 use super::manifest::{Manifest, ShardContent, Totals, hex, unhex};
 use super::part::entry_of;
 
-/// The hash of records with different keys: of their values, versions, revisions and leases.
+/// A hash over the values, versions, revisions and leases of records with distinct keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordsHash([u8; 32]);
 
 impl RecordsHash {
-    /// Reads all records of a cluster as of a moment; `None` is for a cluster in which nothing changes. Calls `progress` with
-    /// the size of each page.
+    /// Hashes all of a cluster's records as of a timestamp, which may be `None` if the cluster is
+    /// quiescent. Calls `progress` with the size of each page.
     pub async fn of_cluster(
         client: &Client,
         at: Option<Timestamp>,
@@ -46,14 +47,14 @@ impl RecordsHash {
         Some(hash)
     }
 
-    /// Adds a record. Returns its bytes in a backup.
+    /// Adds a record and returns its size in a backup.
     pub(super) fn add(&mut self, key: &Key, record: &Record) -> u64 {
         let entry = entry_of(key, record);
         self.mix(Sha256::digest(&entry).into());
         entry.len() as u64
     }
 
-    /// Fails if the manifest states another hash for a shard.
+    /// Fails if the manifest has a different hash for a shard.
     pub(super) fn must_match(
         self,
         files: &Files,
@@ -63,7 +64,7 @@ impl RecordsHash {
         let reason =
             format!("the records of shard {shard} have another hash than the manifest says");
         let is_same = content.hash == self.to_string();
-        ensure!(is_same, DamagedSnafu { path: files.folder(), reason });
+        ensure!(is_same, CorruptSnafu { path: files.directory(), reason });
         Ok(())
     }
 
@@ -72,7 +73,7 @@ impl RecordsHash {
     }
 }
 
-/// 64 hex digits, or as many as the precision says.
+/// Formats as 64 hex digits, truncated to the precision if one is given.
 impl fmt::Display for RecordsHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&hex(&self.0))

@@ -1,20 +1,20 @@
-//! Making a backup of a cluster that serves.
+//! Online full backups.
 //!
 //! ```text
-//! leases | time T | schedules, names, components | records of each shard as of T, up to 16 shards at a time | manifest
+//! leases | time T | catalog | each shard's records as of T, up to 16 shards at a time | manifest
 //! ```
 //!
-//! Promises the records of one moment on all shards: whole transactions, each with all that it depends on, and every
-//! commit that was acknowledged before the backup began. Nothing waits for a backup. One that was interrupted goes on
-//! with the shards that it lacks, as of the same moment, and starts again if the cluster has dropped the changes since
-//! then. A cluster without a change log is copied from a snapshot read, and so is one whose change
-//! log lacks an old value that the backup needs.
+//! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
+//! and every commit acknowledged before the backup began. A backup blocks no other work. An
+//! interrupted backup resumes with the remaining shards at the same timestamp, or restarts if the
+//! cluster has dropped the changes since then. If the change log is disabled or is missing a
+//! required old value, the backup uses a snapshot read.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aspen_client::{At, Client, Item, KeyRange, RequestError, ScanOptions, ShardId, Timestamp};
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::protocol::ErrorReply;
 use aspen_core::state::LeaseImage;
@@ -27,14 +27,15 @@ use super::files::Files;
 use super::functions;
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Part, ShardContent, Totals};
-use super::pace::Pace;
 use super::part::{LeaseEntry, PartFiles, PartWriter};
+use super::throttle::Throttle;
 
-/// Shards that are copied at a time.
+/// Maximum number of shards copied concurrently.
 const SHARDS_AT_ONCE: usize = 16;
 
-/// Makes a backup of `client`'s cluster in a folder, or goes on with the one that was begun there. Copies `rate` bytes a second at most, if
-/// given; else yields to clients that write. Calls `progress` with the size of what was copied since the last time.
+/// Backs up `client`'s cluster to a directory, or resumes an unfinished backup there. Copies at
+/// most `rate` bytes per second if set; otherwise yields to writers. Calls `progress` with the
+/// amount copied since the previous call.
 pub async fn make(
     client: &Client,
     files: &Files,
@@ -44,7 +45,7 @@ pub async fn make(
     make_with(client, files, rate, Fallback::SnapshotRead, progress).await
 }
 
-/// The way to continue if the change log no longer has the state at the time of a backup.
+/// The fallback if the change log no longer covers the backup's timestamp.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fallback {
     /// Copy a snapshot read, which is slightly later than the time in the manifest.
@@ -65,7 +66,7 @@ pub(super) async fn make_with(
     let (_lock, mut files) = (files.lock()?, files.clone());
     if let Some(begun) = Manifest::read_begun(&files)? {
         let is_same = begun.cluster == format!("{cluster:032x}");
-        ensure!(is_same, OtherClusterSnafu { path: files.folder() });
+        ensure!(is_same, OtherClusterSnafu { path: files.directory() });
         files = files.continued(&begun.recipients)?;
         let is_lost = |part: &Part| part.must_exist(&files).is_err();
         if has_history && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
@@ -86,7 +87,7 @@ pub(super) async fn make_with(
     finish_from_view(client, &files, manifest, rate, &progress).await
 }
 
-/// Returns true if a historical read has failed for good. Any writer can cause that.
+/// Returns true if a historical read has failed permanently. Any writer can cause this.
 fn lacks_history(error: &BackupError) -> bool {
     use RequestError::{Compacted, Refused};
     let BackupError::Request { source } = error else { return false };
@@ -120,11 +121,11 @@ async fn finish_from_view(
     rate: Option<u64>,
     progress: &impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
-    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
     let mut scan = client.scan_stream(KeyRange::all(), options).await?;
     copy_catalog(client, files, &mut manifest, false).await?;
     // A view lasts only minutes, so it is not throttled unless the operator asks for it.
-    let (pace, router) = (Pace::new(client, rate.or(Some(u64::MAX))), *client.router());
+    let (throttle, router) = (Throttle::new(client, rate.or(Some(u64::MAX))), *client.router());
     let mut shards: Vec<_> =
         (0..manifest.shards).map(|shard| ShardCopy::new(files, shard)).collect();
     while let Some(items) = scan.next_page().await.context(NoHistorySnafu)? {
@@ -138,7 +139,7 @@ async fn finish_from_view(
         };
         (shards, size) = in_background(add).await?;
         progress(size);
-        pace.wait(size.bytes).await;
+        throttle.wait(size.bytes).await;
     }
     scan.close().await;
     for (shard, ShardCopy { records, hash, revision }) in (0..).zip(shards) {
@@ -148,7 +149,7 @@ async fn finish_from_view(
     Ok(manifest)
 }
 
-/// Copies what a begun backup lacks, as of its time.
+/// Copies the remainder of an unfinished backup as of its timestamp.
 async fn finish(
     client: &Client,
     files: &Files,
@@ -157,18 +158,19 @@ async fn finish(
     progress: &impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
     let time = Timestamp::new(manifest.time);
-    if is_planted(Defect::ManifestFirst) {
+    if is_injected(Bug::ManifestFirst) {
         manifest.complete(files)?;
     }
     if manifest.functions == Functions::default() {
         copy_catalog(client, files, &mut manifest, true).await?;
     }
     let left = manifest.missing_shards();
-    // A shard that waits for its turn has no view yet, and its past grows dearer with every write.
-    let pace = Pace::new(client, rate.or((left.len() > SHARDS_AT_ONCE).then_some(u64::MAX)));
+    // A queued shard has no view yet, and every write makes its historical read more expensive.
+    let throttle =
+        Throttle::new(client, rate.or((left.len() > SHARDS_AT_ONCE).then_some(u64::MAX)));
     let (mut failure, stop) = (None, AtomicBool::new(false));
     let left = left.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));
-    let copies = left.map(|shard| copy(client, files, shard, time, &pace, &stop, progress));
+    let copies = left.map(|shard| copy(client, files, shard, time, &throttle, &stop, progress));
     let mut copies = iter(copies).buffer_unordered(SHARDS_AT_ONCE);
     while let Some(copied) = copies.next().await {
         match copied {
@@ -194,7 +196,7 @@ async fn finish(
 async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
     Manifest::claim(files)?;
     let router = client.router();
-    // Twice: a lease may end between the two, or begin.
+    // List twice, because a lease may be granted or expire in between.
     let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
     let mut time = Timestamp::default();
     for round in 0..2 {
@@ -223,7 +225,7 @@ async fn copy(
     files: &Files,
     shard: u16,
     time: Timestamp,
-    pace: &Pace<'_>,
+    throttle: &Throttle<'_>,
     stop: &AtomicBool,
     progress: &impl Fn(Totals),
 ) -> Result<Option<(u16, ShardContent)>, BackupError> {
@@ -243,15 +245,16 @@ async fn copy(
         let bytes;
         (copy, bytes) = in_background(add).await?;
         progress(Totals { keys, bytes });
-        pace.wait(bytes).await;
+        throttle.wait(bytes).await;
     }
-    // A transaction across shards may finish after a later commit, and so above the revision of the view.
+    // A cross-shard transaction may finish after a later commit, and thus above the view's
+    // revision.
     let revision = copy.revision.max(scan.revision().unwrap_or_default());
     scan.close().await;
     Ok(Some((shard, ShardContent::of(copy.records, copy.hash, revision.get())?)))
 }
 
-/// The records of one shard that are copied so far.
+/// The records copied so far from one shard.
 struct ShardCopy {
     records: PartFiles,
     hash: RecordsHash,
@@ -265,7 +268,7 @@ impl ShardCopy {
         ShardCopy { records, hash: RecordsHash::default(), revision: Revision::default() }
     }
 
-    /// Adds a record, and returns its bytes in the backup.
+    /// Adds a record and returns its size in the backup.
     fn add(&mut self, Item { key, record }: &Item) -> Result<u64, BackupError> {
         self.revision = self.revision.max(record.mod_revision);
         self.records.file()?.record(key, record)?;
@@ -273,13 +276,13 @@ impl ShardCopy {
     }
 }
 
-/// Does work that blocks, on another thread. The simulation has one thread.
+/// Runs blocking work on another thread, except in the single-threaded simulator.
 pub async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
     if cfg!(madsim) {
         return work();
     }
-    // The thread panics only with a bug.
+    // The thread panics only if there is a bug.
     tokio_real::task::spawn_blocking(work).await.map_err(|_| RequestError::Protocol)?
 }

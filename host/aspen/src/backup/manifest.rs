@@ -12,30 +12,30 @@ use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
 
-/// The form of backups that this program writes and reads.
-pub const FORM: u32 = 1;
+/// The backup format version that this binary reads and writes.
+pub const FORMAT: u32 = 1;
 
 /// The name of the manifest.
 const COMPLETE: &str = "manifest.json";
 
-/// The name of the manifest while the backup is made.
+/// The name of the manifest while the backup is in progress.
 const BEGUN: &str = "begun.json";
 
 /// Marks a directory whose files are to be discarded by the next backup.
 const ABANDONED: &str = "begun.abandoned";
 
-/// The end of a manifest: its last member, and 64 hex digits between these two texts.
+/// The strings surrounding the 64-digit hex checksum in a manifest's last member.
 const CHECKSUM: (&str, &str) = (",\n  \"checksum\": \"", "\"\n}\n");
 
 /// The content of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    pub form: u32,
+    pub format: u32,
     /// The version of Aspen that made the backup.
     pub version: String,
     /// The cluster, 32 hex digits.
     pub cluster: String,
-    /// The moment of the backup: commit time in milliseconds since 1970.
+    /// The backup's timestamp: commit time in milliseconds since 1970.
     pub time: u64,
     /// The number of shards of the cluster.
     pub shards: u16,
@@ -52,11 +52,11 @@ pub struct Manifest {
 pub struct ShardContent {
     /// The revision of the shard.
     pub revision: u64,
-    /// The files with records, in order of keys.
+    /// The record files, in key order.
     pub records: Vec<Part>,
     /// The records hash of the shard, 64 hex digits.
     pub hash: String,
-    /// The file with leases.
+    /// The lease file.
     pub leases: Option<Part>,
 }
 
@@ -66,7 +66,7 @@ pub struct Part {
     pub file: String,
     /// The number of records or leases.
     pub entries: u64,
-    /// Bytes of the content, when it is not compressed.
+    /// Uncompressed size in bytes.
     pub bytes: u64,
     /// The SHA-256 of these bytes, 64 hex digits.
     pub sha256: String,
@@ -78,7 +78,7 @@ pub struct Part {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     pub keys: u64,
-    /// Bytes of the content, when it is not compressed.
+    /// Uncompressed size in bytes.
     pub bytes: u64,
 }
 
@@ -86,10 +86,10 @@ impl Manifest {
     /// The subdirectory for temporary files of an unfinished backup.
     pub const SCRATCH: &str = "begun.scratch";
 
-    /// Begins a manifest without content.
+    /// Creates an empty manifest.
     pub fn new(files: &Files, cluster: u128, shards: u16, time: Timestamp) -> Manifest {
         Manifest {
-            form: FORM,
+            format: FORMAT,
             version: env!("CARGO_PKG_VERSION").into(),
             cluster: format!("{cluster:032x}"),
             time: time.get(),
@@ -103,7 +103,7 @@ impl Manifest {
     /// Prepares a directory for a backup that starts from the beginning. It must be empty, or hold
     /// an unfinished backup, which is discarded.
     pub fn claim(files: &Files) -> Result<(), BackupError> {
-        let path = files.folder();
+        let path = files.directory();
         let list = || -> std::io::Result<Vec<_>> { path.read_dir()?.collect() };
         let found = std::fs::create_dir_all(path).and_then(|()| list());
         let mut found = found.context(IoSnafu { what: "read", path })?;
@@ -127,54 +127,54 @@ impl Manifest {
         Ok(())
     }
 
-    /// Reads the manifest of a complete backup; `None`: there is none.
+    /// Reads the manifest of a completed backup, if there is one.
     pub fn find(files: &Files) -> Result<Option<Manifest>, BackupError> {
         let manifest: Option<Manifest> = read(files, COMPLETE)?;
         if let Some(shard) = manifest.as_ref().and_then(|it| it.missing_shards().pop()) {
             let reason = format!("it lacks shard {shard}");
-            return DamagedSnafu { path: files.folder().join(COMPLETE), reason }.fail();
+            return CorruptSnafu { path: files.directory().join(COMPLETE), reason }.fail();
         }
         Ok(manifest)
     }
 
     /// Reads the manifest of a complete backup.
     pub fn read(files: &Files) -> Result<Manifest, BackupError> {
-        Self::find(files)?.context(IncompleteSnafu { path: files.folder() })
+        Self::find(files)?.context(IncompleteSnafu { path: files.directory() })
     }
 
-    /// Reads the manifest of a backup that was begun in this folder, if one was.
+    /// Reads the manifest of an unfinished backup in this directory, if there is one.
     pub fn read_begun(files: &Files) -> Result<Option<Manifest>, BackupError> {
         read(files, BEGUN)
     }
 
-    /// Adds the records of a shard, whose leases the manifest has already.
+    /// Adds the records of a shard whose leases are already in the manifest.
     pub fn add(&mut self, shard: u16, records: ShardContent) {
         let content = self.content.entry(shard).or_default();
         *content = ShardContent { leases: content.leases.take(), ..records };
     }
 
-    /// Writes what is done so far.
+    /// Saves the progress so far.
     pub fn save_begun(&self, files: &Files) -> Result<(), BackupError> {
         write(files, BEGUN, self)?;
         files.remove(ABANDONED)
     }
 
-    /// Makes the backup a complete one.
+    /// Marks the backup as complete.
     pub fn complete(&self, files: &Files) -> Result<(), BackupError> {
         self.save_begun(files)?;
-        let (begun, path) = (files.folder().join(BEGUN), files.folder().join(COMPLETE));
+        let (begun, path) = (files.directory().join(BEGUN), files.directory().join(COMPLETE));
         let rename = || {
             std::fs::rename(begun, &path)?;
-            std::fs::File::open(files.folder())?.sync_all()
+            std::fs::File::open(files.directory())?.sync_all()
         };
-        rename().context(IoSnafu { what: "write", path: files.folder().join(COMPLETE) })?;
+        rename().context(IoSnafu { what: "write", path: files.directory().join(COMPLETE) })?;
         files.pass_on(COMPLETE)
     }
 
     /// Removes a complete backup.
     pub fn remove(files: &Files) -> Result<(), BackupError> {
-        let path = files.folder();
-        // The manifest first: what is left after a crash is not complete.
+        let path = files.directory();
+        // Remove the manifest first so that a crash cannot leave a backup that looks complete.
         let removed = std::fs::remove_file(path.join(COMPLETE));
         let removed = removed.and_then(|()| std::fs::remove_dir_all(path));
         removed.context(IoSnafu { what: "remove", path })
@@ -205,32 +205,33 @@ impl ShardContent {
 }
 
 impl Part {
-    /// Fails unless the file exists and has its size. Needs no key, and does not read the content.
+    /// Checks that the file exists with the expected size. Needs no key and does not read the
+    /// content.
     pub fn must_exist(&self, files: &Files) -> Result<(), BackupError> {
-        let path = files.folder().join(&self.file);
+        let path = files.directory().join(&self.file);
         let size = path.metadata().ok().context(MissingSnafu { path: &path })?.len();
         let reason = format!("it is {size} bytes long, and was written with {}", self.file_bytes);
-        ensure!(size == self.file_bytes, DamagedSnafu { path, reason });
+        ensure!(size == self.file_bytes, CorruptSnafu { path, reason });
         Ok(())
     }
 }
 
-/// Reads a manifest of this program's form; `None`: there is none.
+/// Reads a manifest in the current format, or returns `None` if it does not exist.
 pub fn read<T: DeserializeOwned>(files: &Files, name: &str) -> Result<Option<T>, BackupError> {
-    /// The one field that every form has.
+    /// The only field common to all format versions.
     #[derive(Deserialize)]
-    struct Form {
-        form: u32,
+    struct Format {
+        format: u32,
     }
     let Some(text) = files.manifest(name)? else { return Ok(None) };
-    let path = files.folder().join(name);
-    let Form { form } = serde_json::from_slice(&text).context(ManifestSnafu { path: &path })?;
-    ensure!(form == FORM, FormSnafu { path, form, expected: FORM });
+    let path = files.directory().join(name);
+    let Format { format } = serde_json::from_slice(&text).context(ManifestSnafu { path: &path })?;
+    ensure!(format == FORMAT, FormatSnafu { path, format, expected: FORMAT });
     let covered = text.len().saturating_sub(64 + CHECKSUM.1.len());
     let reason = "it differs from its checksum";
     ensure!(
         text[covered..] == *checksum(&text[..covered]).as_bytes(),
-        DamagedSnafu { path, reason }
+        CorruptSnafu { path, reason }
     );
     serde_json::from_slice(&text).map(Some).context(ManifestSnafu { path })
 }
@@ -238,13 +239,13 @@ pub fn read<T: DeserializeOwned>(files: &Files, name: &str) -> Result<Option<T>,
 /// Writes a manifest.
 pub fn write<T: Serialize>(files: &Files, name: &str, manifest: &T) -> Result<(), BackupError> {
     let text = serde_json::to_string_pretty(manifest);
-    let text = text.context(ManifestSnafu { path: files.folder().join(name) })?;
+    let text = text.context(ManifestSnafu { path: files.directory().join(name) })?;
     let covered = text.strip_suffix("\n}").unwrap_or(&text).to_string() + CHECKSUM.0;
     let end = checksum(covered.as_bytes());
     files.replace(name, (covered + &end).as_bytes())
 }
 
-/// Returns the rest of a manifest that begins with `covered`: their SHA-256, and the closing brace.
+/// Returns the trailer that follows `covered` in a manifest: its SHA-256 and the closing brace.
 fn checksum(covered: &[u8]) -> String {
     hex(&Sha256::digest(covered)) + CHECKSUM.1
 }
@@ -259,7 +260,7 @@ pub fn component_file(hash: &str) -> String {
     format!("component-{hash}.wasm")
 }
 
-/// Returns the hash that 64 hex digits stand for.
+/// Parses a hash from 64 hex digits.
 pub fn component_hash(text: &str) -> Option<ComponentHash> {
     Some(ComponentHash::new(unhex(text)?.try_into().ok()?))
 }
@@ -269,7 +270,7 @@ pub fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(bytes)
 }
 
-/// Returns the bytes that hex digits stand for.
+/// Decodes hex digits into bytes.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     data_encoding::HEXLOWER.decode(text.as_bytes()).ok()
 }

@@ -1,18 +1,19 @@
-//! Reading a backup as of a moment: a whole backup, and the changes after it.
+//! Reads a backup as of a point in time by merging a full backup with later changes.
 //!
 //! ```text
-//! changes, the newest first   b = 3 | a removed | b = 2      the first that is read of a key counts
-//! whole backup                a = 1 | b = 1 | c = 1          the keys that did not change
+//! changes, newest first   b = 3 | a removed | b = 2      the first change read for a key wins
+//! full backup             a = 1 | b = 1 | c = 1          supplies the unchanged keys
 //! ```
 //!
-//! Promises each key once, in parts for the log of its shard. Memory is taken by the keys that changed since the whole
-//! backup, not by their values. Leaves out the new cluster (`restore.rs`).
+//! Guarantees that each key is emitted once, batched into parts for its shard's log. Keys changed
+//! since the full backup are held in memory, but their values are not. Out of scope: the new
+//! cluster (`restore.rs`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::Image;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{LeaseId, Owner, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
@@ -24,8 +25,8 @@ use super::changes::{SavedChange, SavedSet};
 use super::error::*;
 use super::hash::RecordsHash;
 use super::manifest::Totals;
-use super::moment::Moment;
 use super::part::{LeaseEntry, PartReader};
+use super::restore_point::RestorePoint;
 
 /// Bytes of keys and values after which a part is proposed.
 const PART_BYTES: usize = 1 << 20;
@@ -36,27 +37,27 @@ const PART_RECORDS: usize = 4_096;
 /// Leases without their keys after which a part is proposed.
 const PART_LEASES: usize = 32_768;
 
-/// The time that a shard may need to end what is due, in milliseconds. A lease that was there for longer after its end
-/// had more time: a shard without a leader gives its leases their time again.
+/// Maximum expected expiry delay in milliseconds. A lease that outlived its deadline by more than
+/// this was extended, as happens when a shard loses its leader.
 const EXPIRY_LAG_MS: u64 = 10_000;
 
-/// The time that a lease of unknown length has left, in milliseconds.
+/// The remaining time assumed for a lease of unknown duration, in milliseconds.
 const UNLISTED_MS: u64 = 600_000;
 
-/// The keys that changed since the whole backup.
+/// The keys that changed since the full backup.
 #[derive(Default)]
 struct ChangedKeys(HashMap<Key, Option<Image>>);
 
 impl ChangedKeys {
-    /// Takes a change that is older than all before. Returns the record if the key has one as of the moment, and it is
-    /// known now.
+    /// Processes a change older than all previous ones. Returns the key's record at the restore
+    /// time, if it exists and is now known.
     fn older(&mut self, key: &Key, change: SavedChange) -> Option<Record> {
         let after = match change {
             SavedChange::Written(image) => Some(image),
             SavedChange::Removed | SavedChange::Ended => None,
         };
         match self.0.get_mut(key) {
-            // The value comes with an older change: later ones gave the key another lease alone.
+            // The value comes from an older change; later ones only changed the key's lease.
             Some(newest) => {
                 let value = after?.value?;
                 Image { value: Some(value), ..newest.take()? }.record()
@@ -69,7 +70,7 @@ impl ChangedKeys {
         }
     }
 
-    /// Takes the record of the whole backup.
+    /// Processes a record from the full backup.
     fn oldest(&mut self, key: &Key, record: Record) -> Option<Record> {
         match self.0.remove(key) {
             Some(newest) => Image { value: Some(record.value), ..newest? }.record(),
@@ -85,12 +86,12 @@ pub struct Read {
     pub hash: RecordsHash,
 }
 
-/// The revision and the lease number after which a restored cluster continues to count.
+/// The starting values for a restored cluster's revision and lease counters.
 ///
-/// The old cluster went on after the backup, and its clients may still hold revisions and leases of
-/// that time. None of them may be valid in the new cluster, so both counters jump, as with etcd's
-/// `--bump-revision`. They jump to a value derived from the clock, so that a second restore of the
-/// same backup also jumps past the first.
+/// The old cluster kept running after the backup, so clients may hold newer revisions and leases.
+/// These must not be valid in the new cluster, so both counters are bumped, as with etcd's
+/// `--bump-revision`. The new values derive from the clock, so a second restore of the same backup
+/// also skips past the first.
 #[derive(Clone, Copy, Debug)]
 pub struct Floors {
     pub revision: Revision,
@@ -98,7 +99,7 @@ pub struct Floors {
 }
 
 impl Floors {
-    /// The least jump, for a clock that is wrong: etcd's manual recommends the same.
+    /// The minimum bump, in case the clock is wrong. etcd's manual recommends the same value.
     const JUMP: u64 = 1_000_000_000;
     /// 2026-01-01, in milliseconds since 1970.
     const EPOCH_MS: u64 = 1_767_225_600_000;
@@ -107,11 +108,11 @@ impl Floors {
     const REVISIONS_PER_MS: u64 = 1_000;
     const LEASES_PER_MS: u64 = 100;
 
-    /// Returns the floors for a restore of a moment now.
-    pub fn of(moment: &Moment) -> Floors {
+    /// Returns the floors for restoring `restore_point` at the current time.
+    pub fn of(restore_point: &RestorePoint) -> Floors {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let ms = (now as u64).max(moment.time.get()).saturating_sub(Self::EPOCH_MS);
-        let saved = moment.manifest.content.values().map(|shard| shard.revision).max();
+        let ms = (now as u64).max(restore_point.time.get()).saturating_sub(Self::EPOCH_MS);
+        let saved = restore_point.manifest.content.values().map(|shard| shard.revision).max();
         let revision = saved.unwrap_or(0).saturating_add(Self::JUMP);
         Floors {
             revision: Revision::new(revision.max(ms.saturating_mul(Self::REVISIONS_PER_MS))),
@@ -120,38 +121,43 @@ impl Floors {
     }
 }
 
-/// Takes a part for a shard. Returns false to end the reading.
+/// Receives a part for a shard. Returns false to stop reading.
 pub type PartSink = Box<dyn Fn(ShardId, RestoredPart) -> bool + Send>;
 
 /// Reads the records of all shards, and sends them in parts.
 pub struct Reader {
-    moment: Moment,
+    restore_point: RestorePoint,
     router: ShardRouter,
     /// The cluster has as many shards as before.
     is_same: bool,
-    /// Where the new cluster continues to count.
+    /// The new cluster's starting counters.
     floors: Floors,
     leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
-    /// The keys that a lease or a time to live ended soon after the moment, and when.
+    /// Keys whose lease or TTL expired shortly after the restore time, with their expiry times.
     ends: HashMap<Key, Timestamp>,
-    /// The last number of a lease that was given on each shard.
+    /// The last lease number assigned on each shard.
     next_lease: BTreeMap<ShardId, LeaseId>,
     /// The ids of shared leases on the shards of the new cluster.
     renumbered: BTreeMap<(ShardId, LeaseId, ShardId), LeaseId>,
-    /// Read and not sent yet.
+    /// Parts read but not yet sent.
     parts: BTreeMap<ShardId, (RestoredPart, usize)>,
     sink: PartSink,
     read: Read,
 }
 
 impl Reader {
-    /// Makes a reader for a cluster with the shards of `router`.
-    pub fn new(moment: Moment, router: ShardRouter, floors: Floors, sink: PartSink) -> Reader {
-        let is_same = router.shards() == moment.manifest.shards;
+    /// Creates a reader for a cluster sharded by `router`.
+    pub fn new(
+        restore_point: RestorePoint,
+        router: ShardRouter,
+        floors: Floors,
+        sink: PartSink,
+    ) -> Reader {
+        let is_same = router.shards() == restore_point.manifest.shards;
         let ends = HashMap::new();
         let (leases, next_lease, renumbered, parts, read) = Default::default();
         Reader {
-            moment,
+            restore_point,
             router,
             is_same,
             floors,
@@ -169,10 +175,11 @@ impl Reader {
     pub fn read(mut self) -> Result<Read, BackupError> {
         self.read_leases()?;
         let mut changed = ChangedKeys::default();
-        let (time, base) = (self.moment.time, Timestamp::new(self.moment.manifest.time));
-        for segment in std::mem::take(&mut self.moment.segments) {
+        let (time, base) =
+            (self.restore_point.time, Timestamp::new(self.restore_point.manifest.time));
+        for segment in std::mem::take(&mut self.restore_point.segments) {
             for part in segment.changes.iter().rev() {
-                let mut reader = PartReader::open(&self.moment.changes, part)?;
+                let mut reader = PartReader::open(&self.restore_point.changes, part)?;
                 let mut sets = vec![];
                 while let Some(set) = reader.change_set()? {
                     sets.push(set);
@@ -186,10 +193,10 @@ impl Reader {
                 }
             }
         }
-        for (shard, content) in std::mem::take(&mut self.moment.manifest.content) {
+        for (shard, content) in std::mem::take(&mut self.restore_point.manifest.content) {
             let (shard, mut hash) = (ShardId::new(shard), RecordsHash::default());
             for part in &content.records {
-                let mut reader = PartReader::open(&self.moment.base, part)?;
+                let mut reader = PartReader::open(&self.restore_point.base, part)?;
                 while let Some((key, record)) = reader.record()? {
                     hash.add(&key, &record);
                     if let Some(record) = changed.oldest(&key, record) {
@@ -197,14 +204,14 @@ impl Reader {
                     }
                 }
             }
-            hash.must_match(&self.moment.base, shard.get(), &content)?;
+            hash.must_match(&self.restore_point.base, shard.get(), &content)?;
         }
         let shards: Vec<ShardId> = self.parts.keys().copied().collect();
         shards.into_iter().try_for_each(|shard| self.send(shard))?;
         Ok(self.read)
     }
 
-    /// Notes which keys end after the moment, and when.
+    /// Records which keys expire after the restore time, and when.
     fn note_ends(&mut self, set: SavedSet) {
         for (key, change) in set.changes.into_iter().rev() {
             match change {
@@ -225,19 +232,19 @@ impl Reader {
 
     /// Reads the leases, and sends those that clients know by their ids.
     fn read_leases(&mut self) -> Result<(), BackupError> {
-        for (shard, content) in &self.moment.manifest.content {
+        for (shard, content) in &self.restore_point.manifest.content {
             let Some(part) = &content.leases else { continue };
-            let mut reader = PartReader::open(&self.moment.base, part)?;
+            let mut reader = PartReader::open(&self.restore_point.base, part)?;
             while let Some(lease) = reader.lease()? {
-                let lease = self.as_of_moment(lease, self.moment.manifest.time);
+                let lease = self.as_of_time(lease, self.restore_point.manifest.time);
                 self.leases.insert((ShardId::new(*shard), lease.lease), lease);
             }
         }
-        for segment in self.moment.segments.iter().rev() {
+        for segment in self.restore_point.segments.iter().rev() {
             let Some(part) = &segment.leases else { continue };
-            let mut reader = PartReader::open(&self.moment.changes, part)?;
+            let mut reader = PartReader::open(&self.restore_point.changes, part)?;
             while let Some((shard, lease)) = reader.lease_of()? {
-                let lease = self.as_of_moment(lease, segment.until);
+                let lease = self.as_of_time(lease, segment.until);
                 self.leases.insert((shard, lease.lease), lease);
             }
         }
@@ -292,9 +299,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns a lease, which was listed at `listed`, with the time that it had left at the moment.
-    fn as_of_moment(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
-        let (due, time) = (listed.saturating_add(lease.left_ms), self.moment.time.get());
+    /// Adjusts a lease listed at `listed` to the time it had remaining at the restore time.
+    fn as_of_time(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
+        let (due, time) = (listed.saturating_add(lease.left_ms), self.restore_point.time.get());
         let left_ms = match due.saturating_add(EXPIRY_LAG_MS) < time {
             true => lease.ttl_ms,
             false => due.saturating_sub(time),
@@ -302,10 +309,10 @@ impl Reader {
         LeaseEntry { left_ms, ..lease }
     }
 
-    /// Returns a lease as of the moment. One that is in no list began and ended between two lists: its length is known only
-    /// if it ended the key.
+    /// Returns a lease as of the restore time. An unlisted lease began and ended between two
+    /// listings, so its duration is known only if it expired the key.
     fn lease(&self, shard: ShardId, key: &Key, lease: LeaseId) -> LeaseEntry {
-        let ended = self.ends.get(key).map(|end| end.since(self.moment.time));
+        let ended = self.ends.get(key).map(|end| end.since(self.restore_point.time));
         let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
         let ended = LeaseEntry {
             lease,
@@ -323,7 +330,7 @@ impl Reader {
 
     fn send(&mut self, shard: ShardId) -> Result<(), BackupError> {
         let Some((part, _)) = self.parts.remove(&shard) else { return Ok(()) };
-        // Nobody listens any more if a part was refused: that error is told.
+        // The receiver is gone if a part was rejected; that error is reported instead.
         if (self.sink)(shard, part) {
             Ok(())
         } else {
@@ -332,11 +339,11 @@ impl Reader {
     }
 }
 
-/// Returns a lease for the new cluster. Clients need time to find the cluster: what they keep alive runs its whole time
-/// again.
+/// Converts a lease for the new cluster. Leases that clients keep alive get their full TTL again,
+/// because clients need time to find the cluster.
 fn image(lease: &LeaseEntry) -> LeaseImage {
     let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };
-    let left_ms = if is_planted(Defect::EndLeases) { 0 } else { left_ms };
+    let left_ms = if is_injected(Bug::EndLeases) { 0 } else { left_ms };
     LeaseImage { lease, ttl_ms, due: RestoredPart::DUE.after(left_ms), is_private, owner }
 }

@@ -1,13 +1,13 @@
-//! The files of a backup: records and leases, one after the other, compressed.
+//! Backup data files: compressed sequences of records or leases.
 //!
 //! ```text
-//! record   u16 length of the key | u32 length of the value | u64 version | u64 create revision |
+//! record   u16 key length | u32 value length | u64 version | u64 create revision |
 //!          u64 mod revision | u64 lease | key | value
-//! lease    u64 lease | u64 time to live in ms | u64 time left in ms | u8 1 if of one key alone
+//! lease    u64 lease | u64 TTL in ms | u64 time left in ms | u8 1 if private to one key
 //! ```
 //!
-//! Numbers are little-endian; the files are gzip (RFC 1952). Promises that a reader gets no entry of a damaged file
-//! without an error at its end, and that a damaged file takes no more memory than a good one.
+//! Numbers are little-endian; files are gzip (RFC 1952). Guarantees that reading a corrupt file
+//! fails no later than at its end, and uses no more memory than reading an intact one.
 
 use std::io::{BufReader, Read, Write};
 use std::path::PathBuf;
@@ -27,35 +27,35 @@ use super::error::*;
 use super::files::{Files, Sink};
 use super::manifest::{Part, ShardContent, hex};
 
-/// Bytes of a file, when it is not compressed, after which another one begins.
+/// Uncompressed size in bytes at which a new file is started.
 const PART_BYTES: u64 = 64 << 20;
 
-/// Bytes of a record without its key and value.
+/// Size of a record header in bytes.
 pub const RECORD_HEAD: usize = 38;
 
-/// Bytes of a lease.
+/// Size of an encoded lease in bytes.
 pub const LEASE_BYTES: usize = 33;
 
-/// A lease as a backup has it.
+/// A lease as stored in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseEntry {
     pub lease: LeaseId,
     pub ttl_ms: u64,
     /// The time left at the moment of the backup.
     pub left_ms: u64,
-    /// True for the lease behind a time to live.
+    /// True if the lease implements a key's TTL.
     pub is_private: bool,
     pub owner: Owner,
 }
 
 impl LeaseEntry {
-    /// Describes a lease as of a moment.
+    /// Describes a lease as of `time`.
     pub fn new(lease: &LeaseImage, time: Timestamp) -> LeaseEntry {
         let LeaseImage { lease, ttl_ms, due, is_private, owner } = *lease;
         LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner }
     }
 
-    /// Returns the lease as the files have it.
+    /// Encodes the lease in the file format.
     pub fn to_bytes(self) -> Vec<u8> {
         let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = self;
         let mut bytes = [lease.get(), ttl_ms, left_ms].map(u64::to_le_bytes).concat();
@@ -64,7 +64,7 @@ impl LeaseEntry {
         bytes
     }
 
-    /// Reads what [`Self::to_bytes`] returned.
+    /// Decodes the output of [`Self::to_bytes`].
     pub fn from_bytes(bytes: &[u8; LEASE_BYTES]) -> LeaseEntry {
         LeaseEntry {
             lease: LeaseId::new(number(bytes, 0)),
@@ -86,7 +86,7 @@ pub struct PartFiles {
 }
 
 impl PartFiles {
-    /// Begins without a file.
+    /// Creates an empty file sequence.
     pub fn new(files: &Files, name: String, kind: &'static str) -> PartFiles {
         PartFiles { files: files.clone(), name, kind, done: vec![], open: None }
     }
@@ -105,7 +105,7 @@ impl PartFiles {
         Ok(self.open.insert(open))
     }
 
-    /// Ends the last file; returns all.
+    /// Finishes the last file and returns all files.
     pub fn finish(self) -> Result<Vec<Part>, BackupError> {
         let PartFiles { mut done, open, .. } = self;
         done.extend(open.map(PartWriter::finish).transpose()?);
@@ -114,7 +114,7 @@ impl PartFiles {
 }
 
 impl ShardContent {
-    /// Ends the files with the records of a shard. There is at least one, which marks the shard as
+    /// Finishes a shard's record files. There is always at least one, which marks the shard as
     /// copied.
     pub(super) fn of(
         mut records: PartFiles,
@@ -129,7 +129,7 @@ impl ShardContent {
     }
 }
 
-/// A file that is written.
+/// Writes one backup file.
 pub struct PartWriter {
     files: Files,
     path: PathBuf,
@@ -139,10 +139,10 @@ pub struct PartWriter {
 }
 
 impl PartWriter {
-    /// Makes the file `name`.
+    /// Creates the file `name`.
     pub fn create(files: &Files, name: String) -> Result<PartWriter, BackupError> {
         let name = files.name(name);
-        let (file, path) = (files.create(&name)?, files.folder().join(&name));
+        let (file, path) = (files.create(&name)?, files.directory().join(&name));
         // The lowest level: four fifths of the gain for a quarter of the time.
         let file = GzEncoder::new(file, Compression::fast());
         let part = Part { file: name, entries: 0, bytes: 0, sha256: String::new(), file_bytes: 0 };
@@ -167,7 +167,7 @@ impl PartWriter {
         self.file.write_all(entry).context(IoSnafu { what: "write", path: &self.path })
     }
 
-    /// Ends the file; returns when it is on the disk.
+    /// Finishes the file and syncs it to disk.
     pub fn finish(self) -> Result<Part, BackupError> {
         let PartWriter { files, path, file, sha, part } = self;
         let finished = file.finish().and_then(Sink::finish);
@@ -178,14 +178,15 @@ impl PartWriter {
     }
 }
 
-/// Returns a record as the files have it.
+/// Encodes a record in the file format.
 pub fn entry_of(key: &Key, record: &Record) -> Vec<u8> {
     let Record { value, version, create_revision, mod_revision, lease } = record;
     let numbers = [version.get(), create_revision.get(), mod_revision.get(), lease.get()];
     record_entry(key, value.as_bytes(), numbers)
 }
 
-/// Returns a record as the files have it. The numbers: version, create revision, mod revision, lease.
+/// Encodes a record in the file format. `numbers` holds the version, create revision, mod revision
+/// and lease.
 pub fn record_entry(key: &Key, value: &[u8], numbers: [u64; 4]) -> Vec<u8> {
     let key = key.as_bytes();
     let mut entry = Vec::with_capacity(RECORD_HEAD + key.len() + value.len());
@@ -197,7 +198,7 @@ pub fn record_entry(key: &Key, value: &[u8], numbers: [u64; 4]) -> Vec<u8> {
     entry
 }
 
-/// A file that is read.
+/// Reads one backup file.
 pub struct PartReader {
     path: PathBuf,
     part: Part,
@@ -210,14 +211,14 @@ pub struct PartReader {
 impl PartReader {
     /// Opens a file of a backup.
     pub fn open(files: &Files, part: &Part) -> Result<PartReader, BackupError> {
-        let path = files.folder().join(&part.file);
-        // An entry is read in small pieces, which cost more than the rest if each is decompressed by itself.
+        let path = files.directory().join(&part.file);
+        // Entries are read in small pieces; decompressing each separately would dominate the cost.
         let file = BufReader::with_capacity(1 << 16, GzDecoder::new(files.open(&part.file)?));
         let (part, sha) = (part.clone(), Sha256::new());
         Ok(PartReader { path, part, file, sha, entries: 0, bytes: 0 })
     }
 
-    /// Reads the next record; `None` at the end of a file that is as it was written.
+    /// Reads the next record, or returns `None` at the end of an intact file.
     pub fn record(&mut self) -> Result<Option<(Key, Record)>, BackupError> {
         match self.entry::<RECORD_HEAD>()? {
             Some(head) => self.rest_of_record(head).map(Some),
@@ -233,13 +234,13 @@ impl PartReader {
         let key_bytes = usize::from(u16::from_le_bytes([head[0], head[1]]));
         let value_bytes = u32::from_le_bytes([head[2], head[3], head[4], head[5]]) as usize;
         if key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
-            return self.damaged("a record is larger than any may be");
+            return self.corrupt("a record is larger than any may be");
         }
         let mut rest = vec![0; key_bytes + value_bytes];
         self.fill(&mut rest)?;
         let value = rest.split_off(key_bytes);
         let (Ok(key), Ok(value)) = (Key::new(rest), Value::new(value)) else {
-            return self.damaged("a record has no key");
+            return self.corrupt("a record has no key");
         };
         let record = Record {
             value,
@@ -251,19 +252,19 @@ impl PartReader {
         Ok((key, record))
     }
 
-    /// Reads the next lease; `None` at the end of a file that is as it was written.
+    /// Reads the next lease, or returns `None` at the end of an intact file.
     pub fn lease(&mut self) -> Result<Option<LeaseEntry>, BackupError> {
         Ok(self.entry()?.map(|bytes| LeaseEntry::from_bytes(&bytes)))
     }
 
-    /// Reads the beginning of an entry; at the end compares the whole with the manifest.
+    /// Reads an entry's header. At the end of the file, verifies it against the manifest.
     pub fn entry<const N: usize>(&mut self) -> Result<Option<[u8; N]>, BackupError> {
         if self.entries == self.part.entries {
             let more = self.file.read(&mut [0]);
             let more = more.context(IoSnafu { what: "read", path: &self.path })?;
             let is_same = hex(&std::mem::take(&mut self.sha).finalize()) == self.part.sha256;
             if more > 0 || self.bytes != self.part.bytes || !is_same {
-                return self.damaged("its content differs from the checksum in the manifest");
+                return self.corrupt("its content differs from the checksum in the manifest");
             }
             return Ok(None);
         }
@@ -277,7 +278,7 @@ impl PartReader {
     pub fn fill(&mut self, into: &mut [u8]) -> Result<(), BackupError> {
         match self.file.read_exact(into) {
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-                self.damaged("it ends too early")
+                self.corrupt("it ends too early")
             }
             read => {
                 read.context(IoSnafu { what: "read", path: &self.path })?;
@@ -288,13 +289,13 @@ impl PartReader {
         }
     }
 
-    /// Fails for a reason.
-    pub fn damaged<T>(&self, reason: &str) -> Result<T, BackupError> {
-        DamagedSnafu { path: &self.path, reason }.fail()
+    /// Returns a corruption error with the given reason.
+    pub fn corrupt<T>(&self, reason: &str) -> Result<T, BackupError> {
+        CorruptSnafu { path: &self.path, reason }.fail()
     }
 }
 
-/// Reads a number at a place that the caller knows to be there.
+/// Reads a number at offset `at`, which must be in bounds.
 pub fn number(bytes: &[u8], at: usize) -> u64 {
     let mut number = [0; 8];
     number.copy_from_slice(&bytes[at..at + 8]);

@@ -32,7 +32,7 @@ pub fn save_recovered(
         let content = ShardContent::of(records, RecordsHash::default(), 0)?;
         manifest.content.insert(shard.get(), content);
     }
-    // Every shard has the names. The latest state has the latest of them.
+    // Every shard stores the aliases; take them from the most recent state.
     recovered.shards.sort_by_key(|it| (std::cmp::Reverse(it.time), it.shard));
     for recovered in &mut recovered.shards {
         let (shard, revision) = (recovered.shard.get(), recovered.state.header().revision);
@@ -43,7 +43,7 @@ pub fn save_recovered(
             Ok(ShardContent { leases, ..ShardContent::of(records, hash, revision.get())? })
         });
         let content: Result<_, BackupError> =
-            content.context(IoSnafu { what: "read the state in", path: files.folder() })?;
+            content.context(IoSnafu { what: "read the state in", path: files.directory() })?;
         manifest.content.insert(shard, content?);
     }
     recovered.shards.sort_by_key(|it| it.shard);
@@ -52,7 +52,7 @@ pub fn save_recovered(
     Ok(manifest)
 }
 
-/// Adds the catalog of a shard. Names and the retention come from the first shard.
+/// Adds a shard's catalog. Aliases and retention come from the first shard.
 fn list(
     view: &dyn View,
     resident: &Resident,
@@ -120,7 +120,7 @@ fn save_records(
 fn unreadable(files: &Files) -> impl Fn(HostError) -> BackupError {
     move |error| BackupError::Io {
         what: "read the state in",
-        path: files.folder().into(),
+        path: files.directory().into(),
         source: std::io::Error::other(aspen_client::text_of(&error)),
     }
 }

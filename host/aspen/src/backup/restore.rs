@@ -1,13 +1,14 @@
-//! Making a new cluster of a backup.
+//! Restores a backup into a new cluster.
 //!
 //! ```text
-//! backup | records and leases -> the first node's log, many parts at a time | read back | settings, components | schedules, last part
+//! backup | records and leases -> the first node's log, many parts at a time | read back
+//!        | settings, components | schedules, last part
 //! ```
 //!
-//! Guarantees that the node has read back what the backup holds, and that no revision or lease id of
-//! the old cluster is issued again. With as many shards as before, records keep their revisions and
-//! leases. With another number they get new ones. Out of scope: creating the node, which must serve
-//! nobody yet (`join.rs`).
+//! Guarantees that the restored data is read back and verified, and that no revision or lease ID
+//! from the old cluster is reused. Records keep their revisions and leases if the shard count is
+//! unchanged; otherwise they get new ones. Out of scope: creating the node, which must not be
+//! serving clients yet (`join.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,59 +35,60 @@ use super::make::in_background;
 use super::manifest::Totals;
 use super::manifest::component_hash;
 use super::merge::{Floors, Reader};
-use super::moment::{Moment, find};
 use super::part::RECORD_HEAD;
+use super::restore_point::{RestorePoint, find};
 use crate::print::exact_time;
 
-/// Parts that are on their way into the log.
+/// Maximum number of parts in flight to the log.
 const PARTS_AT_ONCE: usize = 8;
 
-/// Parts that are read ahead. The one thread of the simulation reads all parts first.
+/// Number of parts to read ahead. The single-threaded simulator reads all parts first.
 const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { PARTS_AT_ONCE };
 
 /// The length of a suffix such as `-256000`: 256 shards have no more schedules than that.
 const SUFFIX_BYTES_MAX: usize = 7;
 
-/// A moment of a backup whose files are found.
+/// A restore point whose files have been located.
 pub struct Restorable {
-    moment: Moment,
+    restore_point: RestorePoint,
     functions: Functions,
 }
 
 impl Restorable {
-    /// Finds a moment; `None`: the latest. Fails for a wrong key, before anything is made.
+    /// Locates the restore point for `to`, or the latest if `None`. A wrong key fails here, before
+    /// anything is created.
     pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Restorable, BackupError> {
-        let moment = find(files, to)?;
-        let (folder, listed) = &moment.functions;
-        let mut functions = functions::decrypt(folder, listed)?;
-        functions.rewind(moment.time, router_of(&moment)?);
+        let restore_point = find(files, to)?;
+        let (directory, listed) = &restore_point.functions;
+        let mut functions = functions::decrypt(directory, listed)?;
+        functions.rewind(restore_point.time, router_of(&restore_point)?);
         functions.drop_unsaved_components();
-        if let [last, earlier @ ..] = &moment.segments[..] {
+        if let [last, earlier @ ..] = &restore_point.segments[..] {
             let before = match earlier.first() {
-                Some(segment) => functions::decrypt(&moment.changes, &segment.functions)?,
-                None => functions::decrypt(&moment.base, &moment.manifest.functions)?,
+                Some(segment) => functions::decrypt(&restore_point.changes, &segment.functions)?,
+                None => functions::decrypt(&restore_point.base, &restore_point.manifest.functions)?,
             };
-            if before.policy != functions.policy && moment.time.get() < last.until {
+            if before.policy != functions.policy && restore_point.time.get() < last.until {
                 let [from, to] = [last.after, last.until].map(|it| exact_time(Timestamp::new(it)));
                 let line = format!("the access policy is that of {to}; it changed after {from}");
                 functions.differences.push(line);
             }
         }
-        functions::check_schedules(folder, &functions)?;
-        Ok(Restorable { moment, functions })
+        functions::check_schedules(directory, &functions)?;
+        Ok(Restorable { restore_point, functions })
     }
 
-    /// Returns the moment.
+    /// Returns the restore time.
     pub fn time(&self) -> Timestamp {
-        self.moment.time
+        self.restore_point.time
     }
 
     /// Returns the number of shards of the saved cluster.
     pub fn shards(&self) -> u16 {
-        self.moment.manifest.shards
+        self.restore_point.manifest.shards
     }
 
-    /// Returns what will differ from the cluster at that moment, as sentences.
+    /// Describes how the restored cluster will differ from the original at the restore time.
     pub fn differences(&self) -> &[String] {
         &self.functions.differences
     }
@@ -134,16 +136,16 @@ impl Restorable {
 
     /// Reads the records as a restore does, and returns their size and hash.
     pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
-        let (files, _) = &self.moment.functions;
+        let (files, _) = &self.restore_point.functions;
         let mut components = self.functions.components.iter();
         components.try_for_each(|hash| functions::read_component(files, hash).map(drop))?;
-        let (router, floors) = (router_of(&self.moment)?, Floors::of(&self.moment));
-        let read = Reader::new(self.moment, router, floors, Box::new(|_, _| true)).read()?;
+        let (router, floors) = (router_of(&self.restore_point)?, Floors::of(&self.restore_point));
+        let read = Reader::new(self.restore_point, router, floors, Box::new(|_, _| true)).read()?;
         Ok((read.totals, read.hash))
     }
 
-    /// Fills the one node of a new cluster, and returns the hash of its records. With `is_paused` no schedule runs. Calls
-    /// `progress` with the size of each part.
+    /// Loads the backup into a new single-node cluster and returns its records hash. If `is_paused`
+    /// is set, no schedules run. Calls `progress` with the size of each part.
     pub async fn restore(
         mut self,
         node: &ShardedRaftNode,
@@ -151,12 +153,12 @@ impl Restorable {
         progress: impl Fn(Totals),
     ) -> Result<RecordsHash, BackupError> {
         self.place_schedules(node.router())?;
-        let Restorable { moment, functions } = self;
+        let Restorable { restore_point, functions } = self;
         let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
-        let (files, _) = moment.functions.clone();
+        let (files, _) = restore_point.functions.clone();
         let send = move |shard, part| sender.blocking_send((shard, part)).is_ok();
-        let floors = Floors::of(&moment);
-        let reader = Reader::new(moment, node.router(), floors, Box::new(send));
+        let floors = Floors::of(&restore_point);
+        let reader = Reader::new(restore_point, node.router(), floors, Box::new(send));
         let parts =
             unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
         let progress = &progress;
@@ -166,9 +168,9 @@ impl Restorable {
                 propose(node, shard, part).await.map(|()| progress(size))
             });
         let (read, proposed) = join(in_background(move || reader.read()), proposed).await;
-        // A part that is refused ends the reading, whose error would only be that.
+        // A rejected part also stops the reader, so report the rejection first.
         let read = proposed.and(read)?;
-        // Before the last part: with it times to live end, and schedules write.
+        // Verify before the last part, which allows TTLs to expire and schedules to write.
         let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
         let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.totals.keys);
         ensure!(found == expected, KeysSnafu { found, expected });
@@ -181,9 +183,10 @@ impl Restorable {
 }
 
 /// Returns the router of the saved cluster.
-fn router_of(moment: &Moment) -> Result<ShardRouter, BackupError> {
-    let (router, path) = (ShardRouter::new(moment.manifest.shards), moment.base.folder());
-    router.or_else(|error| DamagedSnafu { path, reason: error.to_string() }.fail())
+fn router_of(restore_point: &RestorePoint) -> Result<ShardRouter, BackupError> {
+    let (router, path) =
+        (ShardRouter::new(restore_point.manifest.shards), restore_point.base.directory());
+    router.or_else(|error| CorruptSnafu { path, reason: error.to_string() }.fail())
 }
 
 async fn propose(
@@ -201,7 +204,7 @@ fn size_of(part: &RestoredPart) -> Totals {
     Totals { keys: part.records.len() as u64, bytes: part.records.iter().map(bytes).sum() }
 }
 
-/// Lets time go on for the leases, and the schedules begin.
+/// Resumes lease expiry and starts the schedules.
 async fn finish(
     functions: &Functions,
     node: &ShardedRaftNode,

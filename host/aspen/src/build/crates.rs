@@ -1,31 +1,32 @@
 //! The crates that a function links.
 //!
-//! Some need care. `getrandom`, from which `rand` and `uuid` take their chance, has no source of its own in
-//! WebAssembly: the SDK is one. `wasm-bindgen` calls JavaScript, which no node has.
+//! Some need special handling. `getrandom`, which `rand` and `uuid` use, has no built-in source in
+//! WebAssembly, so the SDK provides one. `wasm-bindgen` calls JavaScript, which nodes do not
+//! support.
 
 use snafu::ensure;
 
-use super::error::{BuildError, ChanceSnafu};
+use super::error::{BuildError, RandomnessSnafu};
 
-/// A crate as `cargo tree` lists it: a crate stands below the one that needs it, a level deeper.
+/// A crate as listed by `cargo tree`: after its dependent and one level deeper.
 #[derive(Debug, PartialEq, Eq)]
 struct ListedCrate {
     depth: usize,
     name: String,
     version: String,
     features: String,
-    /// The crate comes from a folder of this machine, not from a registry.
+    /// True if the crate comes from a local directory rather than a registry.
     is_own: bool,
 }
 
-/// The remedy for `getrandom` 0.2, which asks a function for chance only if told so.
+/// The remedy for `getrandom` 0.2, which uses a custom source only if configured to.
 const OF_GETRANDOM: &str =
     "add `getrandom = { version = \"0.2\", features = [\"custom\"] }` to the dependencies";
 
-/// The remedy for `uuid`, which in WebAssembly asks nobody for chance by itself.
+/// The remedy for `uuid`, which has no default source of randomness in WebAssembly.
 const OF_UUID: &str = "add the feature `rng-getrandom` to the dependency `uuid`";
 
-/// The features of `uuid` that name a source of chance.
+/// The `uuid` features that select a source of randomness.
 const SOURCES_OF_UUID: [&str; 3] = ["js", "rng-getrandom", "rng-rand"];
 
 /// The crates that a function links.
@@ -51,19 +52,20 @@ impl Crates {
         Crates(listed.collect())
     }
 
-    /// Returns the names of the crates that come from folders of this machine.
+    /// Returns the names of the local crates.
     pub(super) fn own(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter(|it| it.is_own).map(|it| &*it.name)
     }
 
-    /// Returns the forms of `getrandom` that ask the function for chance: `0.2`, and `0.3` for all later.
-    pub(super) fn chance(&self) -> Result<Vec<&'static str>, BuildError> {
-        let mut forms = vec![];
+    /// Returns the `getrandom` versions that need a custom backend: `0.2`, and `0.3` for all later
+    /// ones.
+    pub(super) fn randomness(&self) -> Result<Vec<&'static str>, BuildError> {
+        let mut formats = vec![];
         for (at, it) in self.0.iter().enumerate() {
             let has = |feature: &&str| it.features.split(',').any(|has| has == *feature);
             if it.name == "uuid" {
                 let has_source = !has(&"rng") || SOURCES_OF_UUID.iter().any(has);
-                ensure!(has_source, ChanceSnafu { way: self.way(at), remedy: OF_UUID });
+                ensure!(has_source, RandomnessSnafu { way: self.way(at), remedy: OF_UUID });
             }
             if it.name != "getrandom" || it.version.starts_with("0.1.") {
                 continue;
@@ -71,21 +73,22 @@ impl Crates {
             let is_old = it.version.starts_with("0.2.");
             let has_source = !is_old || has(&"custom") || has(&"js");
             let way = || self.way(at) + " 0.2";
-            ensure!(has_source, ChanceSnafu { way: way(), remedy: OF_GETRANDOM });
-            let form = if is_old { "0.2" } else { "0.3" };
-            if !forms.contains(&form) {
-                forms.push(form);
+            ensure!(has_source, RandomnessSnafu { way: way(), remedy: OF_GETRANDOM });
+            let format = if is_old { "0.2" } else { "0.3" };
+            if !formats.contains(&format) {
+                formats.push(format);
             }
         }
-        Ok(forms)
+        Ok(formats)
     }
 
-    /// Returns the way to the crate that calls JavaScript: `chrono > js-sys > wasm-bindgen`.
+    /// Returns the dependency path to the crate that calls JavaScript:
+    /// `chrono > js-sys > wasm-bindgen`.
     pub(super) fn javascript(&self) -> Option<String> {
         self.0.iter().position(|it| it.name == "wasm-bindgen").map(|at| self.way(at))
     }
 
-    /// Returns the crates from a direct dependency of the function to the one at a place.
+    /// Returns the path from a direct dependency to the crate at index `at`.
     fn way(&self, at: usize) -> String {
         let mut way: Vec<&str> = vec![];
         let mut above = usize::MAX;
@@ -121,15 +124,15 @@ mod tests {
         let crates = Crates::read(LIST);
         assert_eq!(crates.0.len(), 11);
         assert_eq!(crates.own().collect::<Vec<_>>(), ["shop", "aspen-guest"]);
-        assert_eq!(crates.chance().unwrap(), ["0.2", "0.3"]);
+        assert_eq!(crates.randomness().unwrap(), ["0.2", "0.3"]);
         assert_eq!(crates.javascript().unwrap(), "chrono > js-sys > wasm-bindgen");
         let refuses = |without: &str, words: &str| {
-            let refused = Crates::read(&LIST.replace(without, "")).chance().unwrap_err();
+            let refused = Crates::read(&LIST.replace(without, "")).randomness().unwrap_err();
             assert!(refused.to_string().starts_with(words), "{refused}");
         };
-        refuses("custom,", "rand > rand_core > getrandom 0.2 has no source of chance");
-        refuses("rng-getrandom,", "uuid has no source of chance");
+        refuses("custom,", "rand > rand_core > getrandom 0.2 has no source of randomness");
+        refuses("rng-getrandom,", "uuid has no source of randomness");
         let crates = Crates::read("0 shop v0.1.0 (/w/shop) |");
-        assert_eq!((crates.chance().unwrap().len(), crates.javascript()), (0, None));
+        assert_eq!((crates.randomness().unwrap().len(), crates.javascript()), (0, None));
     }
 }

@@ -18,37 +18,39 @@ pub enum BuildError {
          `apt-get install --no-install-recommends rustc-web rust-web-src cargo-web lld-22`"
     ))]
     NoToolchain,
-    /// The path is neither a crate's folder nor a file.
+    /// The path is neither a crate's directory nor a file.
     #[snafu(display(
-        "{} is no function: name a folder with a Cargo.toml that has a [package], or one that `aspen new NAME` \
-         made", dir.display()
+        "{} is not a function: name a directory with a Cargo.toml that has a [package], or one \
+         that `aspen new NAME` made", dir.display()
     ))]
     NoCrate { dir: PathBuf },
     /// A program could not be started.
     #[snafu(display("cannot run {program}: {source}"))]
     Run { program: String, source: io::Error },
-    /// The script of an SDK ended with an error, which the script printed.
+    /// An SDK's script failed and printed its own error.
     #[snafu(display("{script} could not build {}", dir.display()))]
     Script { script: &'static str, dir: PathBuf },
-    /// Cargo ended with an error, which it printed.
+    /// Cargo failed and printed its own error.
     #[snafu(display("cargo could not build {}", dir.display()))]
     Cargo { dir: PathBuf },
-    /// Cargo succeeded without making a library of this crate.
+    /// Cargo succeeded but produced no library for this crate.
     #[snafu(display("{} has no library to build: put the function in src/lib.rs", dir.display()))]
     NoLibrary { dir: PathBuf },
-    /// A crate asks for chance in a way that nothing in a function answers.
+    /// A crate needs a source of randomness that functions do not provide.
     #[snafu(display(
-        "{way} has no source of chance in a function: {remedy}, and the seed of the log entry is the source"
+        "{way} has no source of randomness in a function: {remedy}, and the seed of the log entry \
+         is the source"
     ))]
-    Chance {
-        /// The crates from a direct dependency to the one that asks.
+    Randomness {
+        /// The path from a direct dependency to the offending crate.
         way: String,
         remedy: &'static str,
     },
     /// A crate calls JavaScript.
     #[snafu(display(
-        "{way} calls JavaScript, which a function cannot: switch off the feature of the first crate \
-         that needs it (chrono: `default-features = false`; uuid: `rng-getrandom` in place of `js`)"
+        "{way} calls JavaScript, which a function cannot: switch off the feature of the first \
+         crate that needs it (chrono: `default-features = false`; uuid: `rng-getrandom` in place \
+         of `js`)"
     ))]
     JavaScript {
         /// The crates from a direct dependency to `wasm-bindgen`.
@@ -57,7 +59,7 @@ pub enum BuildError {
     /// A file could not be read or written.
     #[snafu(display("cannot use {}: {source}", path.display()))]
     File { path: PathBuf, source: io::Error },
-    /// The core module does not fit its world.
+    /// The core module does not match its world.
     #[snafu(display("{} cannot become a component: {source}", path.display()))]
     Component {
         /// The core module.

@@ -1,9 +1,9 @@
-//! From a core module to a component.
+//! Converts a core module into a component.
 //!
-//! Promises an error that names the import, the function or the missing world, with the remedy, where the
-//! encoder would name none. Refuses a module in which an export took the place of a function that the
-//! compiler calls by itself.
-//! A module of the SDK cannot have such an export: see `export_prefix` in `guest-sdk/src/lib.rs`.
+//! Guarantees that errors name the import, function or missing world and give a remedy, which the
+//! encoder's errors do not. Rejects modules in which an export overrides a function that the
+//! compiler calls implicitly. Modules built with the SDK cannot have such exports; see
+//! `export_prefix` in `guest-sdk/src/lib.rs`.
 
 use snafu::{OptionExt, Snafu, ensure};
 use wasmparser::{
@@ -15,19 +15,19 @@ use wit_parser::{FunctionKind, WorldItem};
 /// Why a core module cannot become a component.
 #[derive(Debug, Snafu)]
 pub enum ModuleError {
-    /// The bytes are something else.
-    #[snafu(display("it is no WebAssembly module: name one, or the folder of a crate"))]
+    /// The input is not WebAssembly.
+    #[snafu(display("it is not a WebAssembly module: name one, or the directory of a crate"))]
     NotWasm,
     /// The bytes are a component.
     #[snafu(display("it is a component already: `aspen upload` takes it as it is"))]
     Component,
-    /// The module does not say which functions it has.
+    /// The module has no world that declares its functions.
     #[snafu(display(
         "it has no world: bindings of wit-bindgen bring one, and `wasm-tools component embed WIT \
          MODULE -o MODULE` adds one"
     ))]
     NoWorld,
-    /// The module wants something of its host that Aspen does not have.
+    /// The module has an import that Aspen does not provide.
     #[snafu(display("it imports {import}, which Aspen does not offer; {remedy}"))]
     ForeignImport {
         /// The module and the name of the import.
@@ -41,8 +41,8 @@ pub enum ModuleError {
     Interface { interface: String },
     /// A function of the world is asynchronous.
     #[snafu(display(
-        "function {function:?} cannot be called: it is asynchronous: leave out `async`, for a call waits \
-         for nothing"
+        "function {function:?} cannot be called: it is asynchronous: leave out `async`, for a call \
+         waits for nothing"
     ))]
     Asynchronous { function: String },
     /// An export is called in place of a function of the compiler's own library.
@@ -52,14 +52,14 @@ pub enum ModuleError {
          \"cm32p2||\")"
     ))]
     Replaces { function: String },
-    /// The encoder's own words, with their causes: the outermost alone does not name the part that the
-    /// module lacks.
+    /// The encoder's error with its causes, since the outermost message does not say what is
+    /// missing.
     #[snafu(display("{message}"))]
     Encode { message: String },
 }
 
-/// Functions that compilers call where the source has an operator, a copy or a method of a number. Those
-/// for `f32` end in `f`.
+/// Functions that compilers call to implement operators, copies and numeric methods. The `f32`
+/// variants end in `f`.
 const LIBRARY: [&str; 46] = [
     "acos",
     "acosh",
@@ -109,7 +109,7 @@ const LIBRARY: [&str; 46] = [
     "tanh",
 ];
 
-/// The beginnings of the modules that wasm-bindgen imports from JavaScript.
+/// The prefix of the modules that wasm-bindgen imports from JavaScript.
 const JAVASCRIPT: &str = "__wbindgen";
 
 impl ModuleError {
@@ -119,11 +119,11 @@ impl ModuleError {
     }
 }
 
-/// Makes a component of a core module that has its world in a section.
+/// Encodes a core module with an embedded world as a component.
 pub(super) fn encode(module: &[u8]) -> Result<Vec<u8>, ModuleError> {
     ensure!(!Parser::is_component(module), ComponentSnafu);
     ensure!(Parser::is_core_wasm(module), NotWasmSnafu);
-    // Bytes that cannot be read are the encoder's to explain.
+    // Leave parse errors for the encoder to report.
     if let Ok(facts) = Facts::read(module) {
         facts.check()?;
     }
@@ -133,12 +133,12 @@ pub(super) fn encode(module: &[u8]) -> Result<Vec<u8>, ModuleError> {
     component.map_err(|error| ModuleError::Encode { message: format!("{error:#}") })
 }
 
-/// Checks that the module has a world, and that the world exports nothing but functions that return at once.
+/// Checks that the module has a world that exports only synchronous functions.
 fn check_world(module: &[u8]) -> Result<(), ModuleError> {
     let decoded = metadata::decode(module);
     let (rest, decoded) =
         decoded.map_err(|error| ModuleError::Encode { message: format!("{error:#}") })?;
-    // Without a section of a world nothing is taken out.
+    // Nothing is extracted if there is no world section.
     rest.context(NoWorldSnafu)?;
     for (key, item) in &decoded.resolve.worlds[decoded.world].exports {
         match item {
@@ -158,11 +158,11 @@ fn check_world(module: &[u8]) -> Result<(), ModuleError> {
 #[derive(Default)]
 struct Facts<'a> {
     imports: Vec<(&'a str, &'a str)>,
-    /// Exported functions with the name of a library's, by their index.
+    /// Exports that share a name with a library function, by index.
     library: Vec<(u32, &'a str)>,
     /// The functions that the module's own code calls.
     called: Vec<u32>,
-    /// Functions that are called with other types than they have. The linker lets such a call trap.
+    /// Functions called with a mismatched signature. The linker turns such calls into traps.
     mismatched: Vec<&'a str>,
 }
 
@@ -210,8 +210,8 @@ impl<'a> Facts<'a> {
                     "nothing that was linked has it (AssemblyScript: compile with --use abort=)"
                 }
                 wasi if wasi.starts_with("wasi_") => {
-                    "a function has no files, output or clock: leave out the parts of the C library \
-                     that need them, such as printf, and log with aspen:function/context"
+                    "a function has no files, output or clock: leave out the parts of the C \
+                     library that need them, such as printf, and log with aspen:function/context"
                 }
                 other if other.starts_with(JAVASCRIPT) => {
                     "switch off the features of its crates that call JavaScript"
@@ -228,7 +228,8 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Returns the functions for which the linker has made a stub (lld's manual, "WebAssembly lld port", function signatures).
+/// Returns the functions for which the linker has made a stub (lld's manual, "WebAssembly lld
+/// port", function signatures).
 fn mismatched(section: KnownCustom<'_>) -> Vec<&str> {
     let KnownCustom::Name(parts) = section else { return vec![] };
     let functions = parts.map_while(Result::ok).filter_map(|part| match part {
@@ -248,7 +249,7 @@ fn is_of_library(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// A core module of this text, with the world in a section.
+    /// Builds a core module from text and embeds the world.
     fn module(text: &str, world: &str) -> Vec<u8> {
         let mut resolve = wit_parser::Resolve::default();
         let world = format!("package a:b; interface i {{ f: func(); }} world w {{ {world} }}");
@@ -296,7 +297,7 @@ mod tests {
         );
         check(&wat::parse_str("(module)").unwrap(), &["it has no world", "component embed"]);
         check(&wat::parse_str("(component)").unwrap(), &["a component already"]);
-        check(b"#!/bin/sh", &["no WebAssembly module"]);
+        check(b"#!/bin/sh", &["not a WebAssembly module"]);
         check(b"\0asm\x01\0\0\0garbage", &[]);
     }
 

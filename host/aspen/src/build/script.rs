@@ -1,8 +1,8 @@
-//! Functions in languages whose SDK brings a script that builds them.
+//! Builds functions in languages whose SDK provides a build script.
 //!
-//! The script installs its compiler the first time. It prints the component's path, and everything else as
-//! errors. `ASPEN_FUNCTIONS` gives it the types of the world's functions as JSON, in the format of
-//! docs/design/aspen-test.md, so that the SDK can check results against them.
+//! The script installs its compiler on first use. It prints the component's path to standard output
+//! and everything else to standard error. `ASPEN_FUNCTIONS` passes it the world's function types as
+//! JSON (see docs/design/aspen-test.md), so that the SDK can check results against them.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,12 +12,12 @@ use snafu::{ResultExt, ensure};
 
 use super::error::{BuildError, RunSnafu, ScriptSnafu};
 
-/// The script in the folder of a function, and the program that runs the script.
+/// The script in the directory of a function, and the program that runs the script.
 const SCRIPTS: [(&str, &str); 2] =
     [("aspen_guest/build.py", "python3"), ("aspen-guest/build.mjs", "node")];
 
-/// Builds the function in `dir` with its own script, and returns the component's file. `None` if the folder has
-/// no script.
+/// Builds the function in `dir` with its own script, and returns the component's file. `None` if
+/// the directory has no script.
 pub(super) fn run(
     dir: &Path,
     functions: &[FunctionSignature],

@@ -1,10 +1,11 @@
-//! Cargo's target folder, in which several crates may be built.
+//! Cargo's target directory, in which several crates may be built.
 //!
-//! Promises the same component, and the same hash, for the same source in every folder: the compiler flags keep
-//! this machine's folders out of panic messages. Crates that are built in one target folder share the crates
-//! of the registry, and the standard library if it is built from source. Cargo compiles those again if the text
-//! of their flags changes, so the folder of the workspace stands in a file that the flags name.
-//! Crates of the workspace are not shared: cargo would take those of another one by their names and times.
+//! Guarantees that the same source yields the same component and hash in any directory: compiler
+//! flags keep local paths out of panic messages. Crates built in one target directory share
+//! registry crates, and the standard library if it is built from source. Cargo rebuilds those when
+//! their flags change, so the workspace path is stored in a file that the flags refer to. Workspace
+//! crates are not shared, because cargo identifies them by name and timestamp and could reuse
+//! another workspace's.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,28 +14,29 @@ use std::{env, io};
 /// The file with the flag for the workspace.
 const FILE: &str = "aspen-workspace";
 
-/// A target folder. Other builds wait for it until this is dropped, for their modules may have the same name.
-pub(super) struct TargetFolder {
+/// A target directory, locked until dropped because concurrent builds may produce modules with the
+/// same name.
+pub(super) struct TargetDirectory {
     pub path: PathBuf,
     _lock: File,
 }
 
-impl TargetFolder {
+impl TargetDirectory {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
-        // Cargo runs in the crate's folder, where another relative path would be meant.
+        // Cargo runs in the crate's directory, where a relative path would resolve differently.
         let path = path.canonicalize()?;
         let lock = File::create(path.join("aspen-lock"))?;
         lock.lock()?;
         Ok(Self { path, _lock: lock })
     }
 
-    /// Returns true if the folder was last used for the workspace in `root`.
+    /// Returns true if the directory was last used for the workspace in `root`.
     pub(super) fn is_of(&self, root: &Path) -> bool {
         fs::read_to_string(self.path.join(FILE)).is_ok_and(|flag| flag == renamed(root, "."))
     }
 
-    /// Uses the folder for the workspace in `root` from now on.
+    /// Uses the directory for the workspace in `root` from now on.
     pub(super) fn take_for(&self, root: &Path) -> io::Result<()> {
         fs::write(self.path.join(FILE), renamed(root, "."))
     }

@@ -1,8 +1,8 @@
-//! A cargo that can build functions, and its settings.
+//! Locates and configures a cargo that can build functions.
 //!
-//! Finds a toolchain by itself: the usual one if it has the target `wasm32-unknown-unknown`, else Debian's
-//! with the standard library from source. Settings of a cargo that runs this program do not leak in; the
-//! crate's own `.cargo/config.toml` counts, flags of the compiler included.
+//! Uses the default toolchain if it has the `wasm32-unknown-unknown` target; otherwise uses
+//! Debian's and builds the standard library from source. Settings from a parent cargo process are
+//! ignored. The crate's own `.cargo/config.toml` applies, including compiler flags.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,24 +13,24 @@ use snafu::{OptionExt, ResultExt, ensure};
 
 use super::crates::Crates;
 use super::error::{BuildError, CargoSnafu, FileSnafu, NoLibrarySnafu, NoToolchainSnafu, RunSnafu};
-use super::target::TargetFolder;
+use super::target::TargetDirectory;
 
 /// The target of functions: WebAssembly without an operating system.
 pub(super) const TARGET: &str = "wasm32-unknown-unknown";
 
-/// Stack of a guest. Rust's own default, 1 MiB, doubles the cost of a call; a function that
-/// recurses deeper meets the limit on call depth first.
+/// Guest stack size. Rust's 1 MiB default doubles the cost of a call, and deep recursion hits the
+/// call depth limit first.
 pub const GUEST_STACK_BYTES: usize = 64 << 10;
 
-/// Heap that a guest starts with: a usual call never has to grow its memory.
+/// Initial guest heap size, large enough that a typical call never grows its memory.
 pub const GUEST_HEAP_BYTES: usize = 128 << 10;
 
 /// A cargo that can build for the target.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Toolchain {
-    /// The one of the search path; it has the target's standard library.
+    /// The toolchain on the search path, which has the target's standard library.
     Usual,
-    /// Debian's packages, which have the standard library as source, and a linker of LLVM.
+    /// Debian's packages: the standard library source and an LLVM linker.
     Debian { linker: PathBuf },
 }
 
@@ -38,7 +38,7 @@ impl Toolchain {
     pub(super) fn find(dir: &Path) -> Result<Self, BuildError> {
         let mut rustc = clean(Command::new("rustc"), dir);
         let libraries = rustc.args(["--print", "target-libdir", "--target", TARGET]);
-        // A machine with Debian's packages alone may have no other rustc: not an error.
+        // A missing rustc is not an error; the machine may have only Debian's packages.
         if let Ok(Some(found)) = text_of(libraries)
             && Path::new(&found).is_dir()
         {
@@ -64,7 +64,7 @@ impl Toolchain {
         }
     }
 
-    /// Returns the folder of the workspace that the crate belongs to, or of the crate itself.
+    /// Returns the directory of the workspace that the crate belongs to, or of the crate itself.
     pub(super) fn workspace(&self, dir: &Path) -> Result<PathBuf, BuildError> {
         let mut cargo = self.cargo(dir);
         cargo.args(["locate-project", "--workspace", "--message-format", "plain"]);
@@ -87,7 +87,7 @@ impl Toolchain {
         &self,
         dir: &Path,
         root: &Path,
-        target: &TargetFolder,
+        target: &TargetDirectory,
         crates: &Crates,
     ) -> Result<PathBuf, BuildError> {
         if !target.is_of(root) {
@@ -105,9 +105,9 @@ impl Toolchain {
         cargo.args(["--config", &format!("target.{TARGET}.rustflags={flags}")]);
         cargo.args(["--", "-C", &format!("link-arg=-zstack-size={GUEST_STACK_BYTES}")]);
         cargo.args(["-C", &format!("link-arg=--initial-heap={GUEST_HEAP_BYTES}")]);
-        for form in crates.chance()? {
-            if form == "0.2" || !own.has_chance {
-                cargo.args(["--cfg", &format!("aspen_getrandom=\"{form}\"")]);
+        for format in crates.randomness()? {
+            if format == "0.2" || !own.has_randomness {
+                cargo.args(["--cfg", &format!("aspen_getrandom=\"{format}\"")]);
             }
         }
         cargo.args(["--check-cfg", "cfg(aspen_getrandom, values(\"0.2\", \"0.3\"))"]);
@@ -122,11 +122,11 @@ impl Toolchain {
         modules.next_back().context(NoLibrarySnafu { dir })
     }
 
-    /// Removes what another workspace has left under the names of this one's crates.
+    /// Removes another workspace's artifacts that have the same names as this one's crates.
     fn forget_other(
         &self,
         dir: &Path,
-        target: &TargetFolder,
+        target: &TargetDirectory,
         crates: &Crates,
     ) -> Result<(), BuildError> {
         let mut cargo = self.cargo(dir);
@@ -138,13 +138,13 @@ impl Toolchain {
         Ok(())
     }
 
-    /// Reads the compiler flags in the crate's `.cargo/config.toml`. Cargo joins those of the target with
-    /// others for the target, but drops those of `[build]` as soon as there are any. The `--cfg` flags are
-    /// added, because the source of the crate may need them. The rest of `[build]` is for the machine.
+    /// Reads the compiler flags from the crate's `.cargo/config.toml`. Cargo merges target-specific
+    /// flags, but ignores `[build]` flags if any exist. The `--cfg` flags are added back because
+    /// the source may need them; other `[build]` flags are meant for the host.
     fn own_flags(&self, dir: &Path) -> OwnFlags {
         let setting = |key: &str| {
             let mut cargo = self.cargo(dir);
-            // `cargo config` is not stable, so a stable cargo must be told that it may.
+            // `cargo config` is unstable and must be enabled explicitly on stable cargo.
             cargo.env("RUSTC_BOOTSTRAP", "1").args(["-Z", "unstable-options", "config", "get"]);
             let text = text_of(cargo.args(["--format", "json-value", key])).ok().flatten()?;
             serde_json::from_str::<Json>(&text).ok()
@@ -153,24 +153,25 @@ impl Toolchain {
         let of_build = setting("build.rustflags").unwrap_or_default();
         let of_target = targets.get(TARGET).and_then(|target| target.get("rustflags"));
         let mut to_add = if of_target.is_none() { conditions(&of_build) } else { vec![] };
-        let names_chance = |flags: &Json| flags.to_string().contains("getrandom_backend");
-        let has_chance = names_chance(&targets) || names_chance(&Json::from(to_add.clone()));
-        if !has_chance {
+        let uses_randomness = |flags: &Json| flags.to_string().contains("getrandom_backend");
+        let has_randomness =
+            uses_randomness(&targets) || uses_randomness(&Json::from(to_add.clone()));
+        if !has_randomness {
             to_add.extend(["--cfg", "getrandom_backend=\"custom\""].map(String::from));
         }
-        OwnFlags { to_add, has_chance }
+        OwnFlags { to_add, has_randomness }
     }
 }
 
 /// The compiler flags of a crate.
 struct OwnFlags {
-    /// Those that cargo would drop, and those that a crate needs if it says nothing else.
+    /// Flags that cargo would drop, and defaults that the crate has not overridden.
     to_add: Vec<String>,
-    /// The crate names a source of chance for `getrandom`.
-    has_chance: bool,
+    /// True if the crate selects its own `getrandom` backend.
+    has_randomness: bool,
 }
 
-/// Returns the flags `--cfg` among flags, which are a list or one text in a configuration.
+/// Extracts the `--cfg` flags from a configuration value, which is a list or a string.
 fn conditions(flags: &Json) -> Vec<String> {
     let flags: Vec<&str> = match flags {
         Json::String(text) => text.split_whitespace().collect(),
@@ -182,20 +183,20 @@ fn conditions(flags: &Json) -> Vec<String> {
     after.chain(joined.map(|flag| flag.to_string())).collect()
 }
 
-/// Settings for speed, for fuel follows speed. Size is no concern: a component may have 2 MiB. A
-/// panic ends the call anyway, so nothing is unwound. Integer overflow panics in every crate, as it
-/// does in `cargo test`: a wrapped number would be committed.
+/// Optimizes for speed, which also reduces fuel; size matters less because a component can be 2
+/// MiB. A panic aborts the call, so there is no unwinding. Integer overflow panics in every crate,
+/// as in `cargo test`, so that a wrapped value is never committed.
 const PROFILE: [(&str, &str); 6] = [
     ("OVERFLOW_CHECKS", "true"),
     ("OPT_LEVEL", "3"),
     ("LTO", "fat"),
     ("CODEGEN_UNITS", "1"),
     ("PANIC", "abort"),
-    // Function names stay: refusals and faults name the function.
+    // Keep function names for error and fault messages.
     ("STRIP", "debuginfo"),
 ];
 
-/// Returns the core module that a message of cargo announces, if the module is of the crate in `dir`.
+/// Returns the core module named in a cargo message, if it belongs to the crate in `dir`.
 fn module_of(message: &str, dir: &Path) -> Option<PathBuf> {
     let message: serde_json::Value = serde_json::from_str(message).ok()?;
     let manifest = message.get("manifest_path")?.as_str()?;

@@ -1,6 +1,6 @@
-//! A client before it is written: its types and functions, with their names in WIT and in Rust.
+//! The intermediate model of a client: its types and functions, with their WIT and Rust names.
 //!
-//! Promises that every name is valid in Rust, and that no two types share a name.
+//! Guarantees that every name is valid in Rust and that no two types share a name.
 
 use std::collections::BTreeMap;
 
@@ -13,15 +13,15 @@ use crate::client_gen::names::{self, camel, snake};
 pub(super) struct Module {
     /// The source, for the header of the module.
     pub(super) origin: String,
-    /// The comment of the component.
+    /// The component's doc comment.
     pub(super) docs: Option<String>,
-    /// The name that calls use.
+    /// The alias that calls use.
     pub(super) component: String,
-    /// The struct of the component.
+    /// The name of the client struct.
     pub(super) client: String,
     /// The component that the module is made from; `None` for WIT.
     pub(super) hash: Option<ComponentHash>,
-    /// Types that functions use, each after its parts.
+    /// The types that the functions use, in dependency order.
     pub(super) types: Vec<NamedType>,
     /// The functions in declared order.
     pub(super) functions: Vec<Function>,
@@ -34,7 +34,7 @@ pub(super) struct NamedType {
     pub(super) wit: String,
     pub(super) rust: String,
     pub(super) docs: Option<String>,
-    pub(super) form: Form,
+    pub(super) definition: Definition,
     size: Size,
 }
 
@@ -45,8 +45,8 @@ pub(super) struct Size {
     pub(super) depth: usize,
 }
 
-/// The form of a named type.
-pub(super) enum Form {
+/// The definition of a named type.
+pub(super) enum Definition {
     Record(Vec<Part>),
     Variant(Vec<Part>),
     Enum(Vec<Part>),
@@ -63,10 +63,10 @@ pub(super) struct Part {
     pub(super) shape: Option<Shape>,
 }
 
-/// A type where it is used.
+/// A reference to a type.
 #[derive(Clone)]
 pub(super) enum Shape {
-    /// One without parts.
+    /// A primitive type.
     Leaf(Type),
     List(Box<Shape>),
     Option(Box<Shape>),
@@ -124,9 +124,9 @@ impl Module {
         &mut self,
         wit: &str,
         docs: Option<String>,
-        form: Form,
+        definition: Definition,
     ) -> Result<Shape, ClientGenError> {
-        if let Form::Variant(cases) | Form::Enum(cases) = &form {
+        if let Definition::Variant(cases) | Definition::Enum(cases) = &definition {
             distinct(wit, cases)?;
         }
         let rust = camel(wit);
@@ -135,13 +135,16 @@ impl Module {
             let remedy = ": give the client another name with --name, or rename a type";
             return SameNameSnafu { first, second, rust, remedy }.fail();
         }
-        let size = match &form {
-            Form::Record(parts) | Form::Variant(parts) | Form::Enum(parts) | Form::Flags(parts) => {
+        let size = match &definition {
+            Definition::Record(parts)
+            | Definition::Variant(parts)
+            | Definition::Enum(parts)
+            | Definition::Flags(parts) => {
                 self.size_around(parts.iter().filter_map(|part| part.shape.as_ref()))
             }
-            Form::Alias(shape) => self.size(shape),
+            Definition::Alias(shape) => self.size(shape),
         };
-        self.types.push(NamedType { wit: wit.into(), rust, docs, form, size });
+        self.types.push(NamedType { wit: wit.into(), rust, docs, definition, size });
         Ok(Shape::Named(self.types.len() - 1))
     }
 
@@ -157,10 +160,10 @@ impl Module {
         self.functions.push(Function { wit: wit.into(), rust, docs, params, result });
     }
 
-    /// Returns the type behind names that only stand for another type.
+    /// Resolves type aliases to the underlying type.
     pub(super) fn behind<'a>(&'a self, mut shape: &'a Shape) -> &'a Shape {
         while let Shape::Named(at) = shape
-            && let Form::Alias(other) = &self.types[*at].form
+            && let Definition::Alias(other) = &self.types[*at].definition
         {
             shape = other;
         }
@@ -188,7 +191,7 @@ impl Module {
         })
     }
 
-    /// Returns true if a type holds a float, which has neither order nor hash.
+    /// Returns true if a type contains a float, which cannot be ordered or hashed.
     pub(super) fn has_float(&self, shape: &Shape) -> bool {
         let any = |parts: &[Part]| parts.iter().any(|part| part.has_float(self));
         let maybe = |shape: &Option<Box<Shape>>| shape.as_ref().is_some_and(|s| self.has_float(s));
@@ -197,15 +200,15 @@ impl Module {
             Shape::List(inner) | Shape::Option(inner) => self.has_float(inner),
             Shape::Result(ok, err) => maybe(ok) || maybe(err),
             Shape::Tuple(parts) => parts.iter().any(|part| self.has_float(part)),
-            Shape::Named(at) => match &self.types[*at].form {
-                Form::Record(parts) | Form::Variant(parts) => any(parts),
-                Form::Enum(_) | Form::Flags(_) => false,
-                Form::Alias(shape) => self.has_float(shape),
+            Shape::Named(at) => match &self.types[*at].definition {
+                Definition::Record(parts) | Definition::Variant(parts) => any(parts),
+                Definition::Enum(_) | Definition::Flags(_) => false,
+                Definition::Alias(shape) => self.has_float(shape),
             },
         }
     }
 
-    /// Returns a function's types as `describe` has them, without the names of types.
+    /// Returns a function's signature as `describe` shows it, without type names.
     pub(super) fn signature(&self, function: &Function) -> FunctionSignature {
         FunctionSignature {
             name: function.wit.clone(),
@@ -232,17 +235,17 @@ impl Module {
             Shape::Option(inner) => Type::Option(boxed(inner)),
             Shape::Result(ok, err) => Type::Result(maybe(ok), maybe(err)),
             Shape::Tuple(parts) => Type::Tuple(parts.iter().map(|part| self.ty(part)).collect()),
-            Shape::Named(at) => match &self.types[*at].form {
-                Form::Record(fields) => Type::Record(self.fields(fields)),
-                Form::Variant(cases) => {
+            Shape::Named(at) => match &self.types[*at].definition {
+                Definition::Record(fields) => Type::Record(self.fields(fields)),
+                Definition::Variant(cases) => {
                     let case = |case: &Part| {
                         (case.wit.clone(), case.shape.as_ref().map(|shape| self.ty(shape)))
                     };
                     Type::Variant(cases.iter().map(case).collect())
                 }
-                Form::Enum(cases) => Type::Enum(names(cases)),
-                Form::Flags(flags) => Type::Flags(names(flags)),
-                Form::Alias(shape) => self.ty(shape),
+                Definition::Enum(cases) => Type::Enum(names(cases)),
+                Definition::Flags(flags) => Type::Flags(names(flags)),
+                Definition::Alias(shape) => self.ty(shape),
             },
         }
     }
@@ -254,8 +257,8 @@ impl Part {
     }
 }
 
-/// Returns the reason why a tuple cannot have this number of parts; empty if it can. Rust's own traits,
-/// such as `Debug`, end at 12.
+/// Returns why a tuple of this arity is unsupported, or an empty string. Standard traits such as
+/// `Debug` cover at most 12 elements.
 pub(super) fn tuple_problem(parts: usize) -> &'static str {
     match parts {
         0 => "it uses a tuple without parts",
@@ -264,7 +267,7 @@ pub(super) fn tuple_problem(parts: usize) -> &'static str {
     }
 }
 
-/// Checks that cases have distinct names in Rust: `a-1` and `a1` are one.
+/// Checks that cases have distinct Rust names; for example, `a-1` and `a1` collide.
 fn distinct(wit: &str, cases: &[Part]) -> Result<(), ClientGenError> {
     let mut seen = BTreeMap::new();
     for case in cases {

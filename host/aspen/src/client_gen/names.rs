@@ -1,9 +1,9 @@
-//! Names of WIT as names of Rust: `from-balance` as `from_balance`, `order-state` as `OrderState`.
+//! Converts WIT names to Rust: `from-balance` to `from_balance`, `order-state` to `OrderState`.
 //!
-//! Promises a name that is valid in Rust and not taken in a generated module: a name that is taken gets
-//! `_` at its end, as `wit-bindgen` does in functions.
+//! Guarantees valid Rust names that do not collide in a generated module. Reserved names get a
+//! trailing `_`, as in `wit-bindgen`.
 
-/// Names that no field may have: Rust's keywords, those of later editions too.
+/// Reserved field names: Rust's keywords, including those of later editions.
 pub(super) const KEYWORDS: &[&str] = &[
     "abstract", "as", "async", "await", "become", "box", "break", "const", "continue", "crate",
     "do", "dyn", "else", "enum", "extern", "false", "final", "fn", "for", "gen", "if", "impl",
@@ -12,13 +12,13 @@ pub(super) const KEYWORDS: &[&str] = &[
     "unsafe", "unsized", "use", "virtual", "where", "while", "yield",
 ];
 
-/// Further names that no parameter may have: the local variable of every method.
+/// Additional reserved parameter names: the local variable in every method.
 pub(super) const PARAMS: &[&str] = &["call"];
 
-/// Further names that no method may have: the methods that every client has.
+/// Additional reserved method names: the methods that every client has.
 pub(super) const METHODS: &[&str] = &["new", "named", "check"];
 
-/// Names that no type may have: the types that a module names without a path.
+/// Reserved type names: the types that a module uses unqualified.
 const TYPES: &[&str] = &["Option", "Result", "Self", "String", "Vec"];
 
 /// Returns the name of a field, parameter or method, which is not one of `reserved`.
@@ -43,7 +43,7 @@ pub(super) fn camel(wit: &str) -> String {
     name
 }
 
-/// Returns the words of a name; component names too, which may hold '.', '_' and '/'.
+/// Splits a name into words. Also handles aliases, which may contain '.', '_' and '/'.
 fn words(wit: &str) -> impl Iterator<Item = &str> {
     wit.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())
 }

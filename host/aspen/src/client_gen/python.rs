@@ -1,15 +1,16 @@
-//! Writes a module as Python, for the package `aspen`: a class for programs, and one for asyncio.
+//! Generates a Python module for the `aspen` package, with a blocking class and an asyncio class.
 //!
-//! Names and types are as `host/clients/python/src/values.rs` has them. Promises text that `mypy --strict` accepts, and that
-//! Python 3.10 runs.
+//! Names and types match `host/clients/python/src/values.rs`. Guarantees that the output passes
+//! `mypy --strict` and runs on Python 3.10.
 
 use std::fmt::Write;
 
 use aspen_core::function::Type;
 
-use crate::client_gen::model::{Form, Function, Module, NamedType, Part, Shape};
+use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
 
-/// Names that no field, parameter or method may have. Source: The Python Language Reference 3.14, section 2.3.1.
+/// Names that no field, parameter or method may have. Source: The Python Language Reference 3.14,
+/// section 2.3.1.
 const KEYWORDS: &[&str] = &[
     "False", "None", "True", "and", "as", "assert", "async", "await", "break", "class", "continue",
     "def", "del", "elif", "else", "except", "finally", "for", "from", "global", "if", "import",
@@ -17,17 +18,18 @@ const KEYWORDS: &[&str] = &[
     "with", "yield",
 ];
 
-/// Further names that neither may have: types that the names would hide.
+/// Additional reserved names, which would shadow built-in types.
 const TYPES: &[&str] = &["bool", "bytes", "float", "int", "list", "set", "str", "tuple"];
 
-/// Further names that no parameter may have: those of every method.
+/// Additional reserved parameter names, used by every method.
 const PARAMS: &[&str] = &["across", "key", "query", "returned", "self"];
 
 /// Returns the text of a module.
 pub(super) fn module(module: &Module) -> String {
     let mut out = Writer { module, text: String::new() };
     let made = format!(
-        "A typed client of `{}`. Written by `aspen client-gen --lang python`: make it again instead of changing it.\n\n\
+        "A typed client of `{}`. Written by `aspen client-gen --lang python`: make it again \
+         instead of changing it.\n\n\
          Made from {}.",
         module.component, module.origin
     );
@@ -63,7 +65,7 @@ impl Writer<'_> {
     }
 
     fn docs(&mut self, indent: usize, docs: &str) {
-        // These would end the text, or begin a letter that is not meant.
+        // These would terminate the docstring or start an escape sequence.
         let docs = docs.trim().replace('\\', "\\\\").replace("\"\"\"", "\\\"\"\"");
         let end = if docs.contains('\n') { "\n" } else { "" };
         let docs = format!("\"\"\"{docs}{end}");
@@ -75,14 +77,14 @@ impl Writer<'_> {
     }
 
     fn named(&mut self, named: &NamedType) {
-        let NamedType { rust: name, docs, form, .. } = named;
+        let NamedType { rust: name, docs, definition, .. } = named;
         self.lines(0, &["", ""]);
-        let alias = match form {
-            Form::Record(fields) => return self.record(name, docs.as_deref(), fields),
-            Form::Alias(shape) => self.ty(shape),
-            Form::Enum(cases) => format!("typing.Literal[{}]", words(cases)),
-            Form::Flags(flags) => format!("set[typing.Literal[{}]]", words(flags)),
-            Form::Variant(cases) => {
+        let alias = match definition {
+            Definition::Record(fields) => return self.record(name, docs.as_deref(), fields),
+            Definition::Alias(shape) => self.ty(shape),
+            Definition::Enum(cases) => format!("typing.Literal[{}]", words(cases)),
+            Definition::Flags(flags) => format!("set[typing.Literal[{}]]", words(flags)),
+            Definition::Variant(cases) => {
                 let case = |Part { wit, shape, .. }: &Part| match shape {
                     Some(shape) => format!("tuple[typing.Literal[\"{wit}\"], {}]", self.ty(shape)),
                     None => format!("typing.Literal[\"{wit}\"]"),
@@ -105,7 +107,7 @@ impl Writer<'_> {
         let typed: Vec<(String, String)> = fields.iter().map(typed).collect();
         let is_taken = |name: &str| KEYWORDS.contains(&name) || TYPES.contains(&name);
         if typed.iter().any(|(field, _)| is_taken(field)) {
-            // A class has no place for keywords, and its fields would hide types.
+            // Class syntax does not allow keywords as fields, and its fields would shadow types.
             self.line(0, &format!("{name} = aspen.TypedDict(\"{name}\", {{"));
             typed.iter().for_each(|(field, ty)| self.line(4, &format!("\"{field}\": {ty},")));
             self.line(0, "})");
@@ -164,7 +166,8 @@ impl Writer<'_> {
         self.line(
             4,
             &format!(
-                "{define} {}(self, {typed}*, key: str | bytes, across: bool = False, query: bool = False) -> {ok}:",
+                "{define} {}(self, {typed}*, key: str | bytes, across: bool = False, query: bool = \
+                 False) -> {ok}:",
                 snake(wit, &[])
             ),
         );
@@ -192,7 +195,7 @@ impl Writer<'_> {
         self.line(8, "return returned");
     }
 
-    /// Returns a type where it is used.
+    /// Formats a type reference.
     fn ty(&self, shape: &Shape) -> String {
         match shape {
             Shape::Leaf(ty) => leaf(ty).into(),
@@ -223,7 +226,7 @@ fn snake(wit: &str, reserved: &[&str]) -> String {
     if is_taken { name + "_" } else { name }
 }
 
-/// Returns the type of a value without parts.
+/// Returns the Python type for a primitive.
 fn leaf(ty: &Type) -> &'static str {
     match ty {
         Type::Bool => "bool",

@@ -1,16 +1,17 @@
-//! Writes a module as types of TypeScript, for `client.component` of the package for Node.js.
+//! Generates TypeScript types for `client.component` in the Node.js package.
 //!
-//! Names are as `host/clients/node/lib/values.js` has them: `from-balance` is `fromBalance`. Promises types alone, so the
-//! module adds nothing to a program that runs.
+//! Names match `host/clients/node/lib/values.js`: `from-balance` becomes `fromBalance`. Guarantees
+//! that the module contains only types and no runtime code.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use aspen_core::function::Type;
 
-use crate::client_gen::model::{Form, Function, Module, NamedType, Part, Shape};
+use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
 
-/// Names that no parameter may have. Source: ECMAScript 2025, reserved words, with those of strict mode.
+/// Names that no parameter may have. Source: ECMAScript 2025, reserved words, with those of strict
+/// mode.
 const KEYWORDS: &[&str] = &[
     "arguments",
     "await",
@@ -67,8 +68,8 @@ pub(super) fn module(module: &Module) -> String {
     let Module { component, client, origin, docs, .. } = module;
     let mut out = Writer { module, text: String::new() };
     let made = format!(
-        "Types for `client.component('{component}')`. Written by `aspen client-gen --lang typescript`: make them again instead \
-         of changing them.\n\nMade from {origin}."
+        "Types for `client.component('{component}')`. Written by `aspen client-gen --lang \
+         typescript`: make them again instead of changing them.\n\nMade from {origin}."
     );
     out.comment(0, &made);
     for named in &module.types {
@@ -112,15 +113,15 @@ impl Writer<'_> {
     }
 
     fn named(&mut self, named: &NamedType) {
-        let NamedType { rust: name, docs, form, .. } = named;
+        let NamedType { rust: name, docs, definition, .. } = named;
         self.text.push('\n');
         self.comment(0, docs.as_deref().unwrap_or_default());
-        match form {
-            Form::Alias(shape) => {
+        match definition {
+            Definition::Alias(shape) => {
                 let ty = self.ty(shape);
                 self.line(0, &format!("export type {name} = {ty};"));
             }
-            Form::Record(parts) | Form::Flags(parts) => {
+            Definition::Record(parts) | Definition::Flags(parts) => {
                 self.line(0, &format!("export type {name} = {{"));
                 for (part, field) in parts.iter().zip(fields(parts)) {
                     self.comment(2, part.docs.as_deref().unwrap_or_default());
@@ -131,12 +132,12 @@ impl Writer<'_> {
                 }
                 self.line(0, "};");
             }
-            Form::Variant(cases) | Form::Enum(cases) => {
+            Definition::Variant(cases) | Definition::Enum(cases) => {
                 self.line(0, &format!("export type {name} ="));
                 for (at, Part { wit, docs, shape, .. }) in cases.iter().enumerate() {
                     self.comment(2, docs.as_deref().unwrap_or_default());
-                    let case = match form {
-                        Form::Enum(_) => format!("'{wit}'"),
+                    let case = match definition {
+                        Definition::Enum(_) => format!("'{wit}'"),
                         _ => self.tagged(wit, shape.as_ref()),
                     };
                     let end = if at + 1 == cases.len() { ";" } else { "" };
@@ -185,7 +186,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Returns a type where it is used.
+    /// Formats a type reference.
     fn ty(&self, shape: &Shape) -> String {
         match shape {
             Shape::Leaf(ty) => leaf(ty).into(),
@@ -228,7 +229,7 @@ fn camel(wit: &str) -> String {
     first + &words.map(capital).collect::<String>()
 }
 
-/// Returns the names of fields: those of the WIT if two would become one.
+/// Returns the field names, falling back to the WIT names if two would collide.
 fn fields(parts: &[Part]) -> Vec<String> {
     let names: Vec<String> = parts.iter().map(|part| camel(&part.wit)).collect();
     match names.iter().collect::<BTreeSet<_>>().len() == names.len() {
@@ -237,7 +238,7 @@ fn fields(parts: &[Part]) -> Vec<String> {
     }
 }
 
-/// Returns the type of a value without parts.
+/// Returns the TypeScript type for a primitive.
 fn leaf(ty: &Type) -> &'static str {
     match ty {
         Type::Bool => "boolean",

@@ -1,13 +1,13 @@
-//! The model from a cluster's description of a component: types without names.
+//! Builds the model from a cluster's description of a component, which has no type names.
 //!
-//! A type is named after the first place where it stands: `transfer-ok` is the result of `transfer`,
-//! `transfer-to` its parameter `to`. Equal types are one type.
+//! Each type is named after its first use: `transfer-ok` is the result of `transfer`, and
+//! `transfer-to` is its `to` parameter. Identical types are merged.
 
 use aspen_core::function::{Field, Manifest, Type};
 use snafu::ensure;
 
 use crate::client_gen::error::{ClientGenError, UnsupportedSnafu};
-use crate::client_gen::model::{Form, Module, Part, Shape, tuple_problem};
+use crate::client_gen::model::{Definition, Module, Part, Shape, tuple_problem};
 
 /// Reads a component's description.
 pub(super) fn from_manifest(manifest: &Manifest, name: &str) -> Result<Module, ClientGenError> {
@@ -34,13 +34,15 @@ struct Reader {
 }
 
 impl Reader {
-    /// Returns the type at a place.
+    /// Converts the type used at `place`.
     fn shape(&mut self, ty: &Type, place: &str) -> Result<Shape, ClientGenError> {
         if let Some((_, shape)) = self.seen.iter().find(|(seen, _)| seen == ty) {
             return Ok(shape.clone());
         }
-        let Some(form) = self.form(ty, place)? else { return self.structural(ty, place) };
-        let shape = self.module.add(place, None, form)?;
+        let Some(definition) = self.definition(ty, place)? else {
+            return self.structural(ty, place);
+        };
+        let shape = self.module.add(place, None, definition)?;
         self.seen.push((ty.clone(), shape.clone()));
         Ok(shape)
     }
@@ -49,7 +51,7 @@ impl Reader {
         ty.map(|ty| self.shape(ty, place)).transpose()
     }
 
-    /// Returns a type that Rust itself has a name for.
+    /// Converts a type that is built into Rust.
     fn structural(&mut self, ty: &Type, place: &str) -> Result<Shape, ClientGenError> {
         Ok(match ty {
             Type::List(element) => Shape::List(Box::new(self.shape(element, place)?)),
@@ -70,8 +72,8 @@ impl Reader {
         })
     }
 
-    /// Returns the form of a type that gets a name in Rust; `None` for others.
-    fn form(&mut self, ty: &Type, place: &str) -> Result<Option<Form>, ClientGenError> {
+    /// Returns the definition of a type that needs a name in Rust, or `None` otherwise.
+    fn definition(&mut self, ty: &Type, place: &str) -> Result<Option<Definition>, ClientGenError> {
         Ok(Some(match ty {
             Type::Record(fields) => {
                 let mut parts = vec![];
@@ -79,7 +81,7 @@ impl Reader {
                     let shape = self.shape(ty, &format!("{place}-{name}"))?;
                     parts.push(Part::field(name, None, Some(shape)));
                 }
-                Form::Record(parts)
+                Definition::Record(parts)
             }
             Type::Variant(cases) => {
                 let mut parts = vec![];
@@ -87,13 +89,13 @@ impl Reader {
                     let shape = self.maybe(payload.as_ref(), &format!("{place}-{name}"))?;
                     parts.push(Part::case(name, None, shape));
                 }
-                Form::Variant(parts)
+                Definition::Variant(parts)
             }
             Type::Flags(flags) => {
-                Form::Flags(flags.iter().map(|flag| Part::field(flag, None, None)).collect())
+                Definition::Flags(flags.iter().map(|flag| Part::field(flag, None, None)).collect())
             }
             Type::Enum(cases) => {
-                Form::Enum(cases.iter().map(|case| Part::case(case, None, None)).collect())
+                Definition::Enum(cases.iter().map(|case| Part::case(case, None, None)).collect())
             }
             _ => return Ok(None),
         }))

@@ -1,7 +1,7 @@
-//! The model from WIT, or from a component, whose types `wit-parser` reads the same way.
+//! Builds the model from WIT or a component; `wit-parser` reads both the same way.
 //!
-//! Promises the types and errors that the upload check has for the same functions. Only types that
-//! exported functions use are taken.
+//! Guarantees the same types and errors as the upload check. Only types used by exported functions
+//! are included.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,9 +19,9 @@ use wit_parser::{
 use crate::client_gen::error::{
     ClientGenError, InterfaceExportSnafu, NoFunctionSnafu, UnsupportedSnafu, WitSnafu,
 };
-use crate::client_gen::model::{Form, Module, Part, Shape, Size, tuple_problem};
+use crate::client_gen::model::{Definition, Module, Part, Shape, Size, tuple_problem};
 
-/// Reads a WIT file, or a folder with `deps`.
+/// Reads a WIT file, or a directory with `deps`.
 pub(super) fn from_wit(
     path: &Path,
     wanted: Option<&str>,
@@ -164,7 +164,7 @@ impl Reader<'_> {
                     let shape = self.shape(&field.ty)?;
                     fields.push(Part::field(&field.name, docs(&field.docs), Some(shape)));
                 }
-                self.named(def, Form::Record(fields))?
+                self.named(def, Definition::Record(fields))?
             }
             TypeDefKind::Variant(variant) => {
                 let mut cases = vec![];
@@ -172,17 +172,17 @@ impl Reader<'_> {
                     let shape = self.maybe(&case.ty)?;
                     cases.push(Part::case(&case.name, docs(&case.docs), shape));
                 }
-                self.named(def, Form::Variant(cases))?
+                self.named(def, Definition::Variant(cases))?
             }
             TypeDefKind::Enum(cases) => {
                 let cases = cases.cases.iter();
                 let cases = cases.map(|case| Part::case(&case.name, docs(&case.docs), None));
-                self.named(def, Form::Enum(cases.collect()))?
+                self.named(def, Definition::Enum(cases.collect()))?
             }
             TypeDefKind::Flags(flags) => {
                 let flags = flags.flags.iter();
                 let flags = flags.map(|flag| Part::field(&flag.name, docs(&flag.docs), None));
-                self.named(def, Form::Flags(flags.collect()))?
+                self.named(def, Definition::Flags(flags.collect()))?
             }
             _ => {
                 let shape = self.structural(&def.kind)?;
@@ -193,7 +193,7 @@ impl Reader<'_> {
         Ok(shape)
     }
 
-    /// A type that Rust has under a name of its own.
+    /// Converts a type that is built into Rust.
     fn structural(&mut self, kind: &TypeDefKind) -> Result<Shape, ClientGenError> {
         Ok(match kind {
             TypeDefKind::Type(ty) => self.shape(ty)?,
@@ -221,7 +221,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Another name for a type, unless the type has no name or `use` brought it under its own.
+    /// Creates a type alias, unless the type is anonymous or `use` imported it under its own name.
     fn alias(&mut self, def: &TypeDef, shape: Shape) -> Result<Shape, ClientGenError> {
         let is_same = match (&def.kind, &shape, &def.name) {
             (_, _, None) => true,
@@ -230,19 +230,21 @@ impl Reader<'_> {
             }
             _ => false,
         };
-        if is_same { Ok(shape) } else { self.named(def, Form::Alias(shape)) }
+        if is_same { Ok(shape) } else { self.named(def, Definition::Alias(shape)) }
     }
 
-    fn named(&mut self, def: &TypeDef, form: Form) -> Result<Shape, ClientGenError> {
+    fn named(&mut self, def: &TypeDef, definition: Definition) -> Result<Shape, ClientGenError> {
         let function = &self.function;
         let why = "it uses a record, variant, enum or flags type that has no name";
         let name = def.name.as_ref().context(UnsupportedSnafu { function, why })?;
-        if let Form::Record(parts) | Form::Variant(parts) | Form::Enum(parts) | Form::Flags(parts) =
-            &form
+        if let Definition::Record(parts)
+        | Definition::Variant(parts)
+        | Definition::Enum(parts)
+        | Definition::Flags(parts) = &definition
             && parts.is_empty()
         {
             return self.unsupported("it uses a type without parts");
         }
-        self.module.add(name, docs(&def.docs), form)
+        self.module.add(name, docs(&def.docs), definition)
     }
 }

@@ -1,16 +1,17 @@
 //! Writes a module as Rust.
 //!
-//! Promises text that rustfmt leaves as it is, with its own settings and with this repository's: each
-//! statement is one short line. Long text stands inside the braces of `wit!`, where rustfmt changes
-//! nothing, or is marked. Refers to `aspen_client` alone, by paths that no name of WIT can hide.
+//! Guarantees output that rustfmt leaves unchanged under both its default settings and this
+//! repository's. Each statement is one short line; longer text is inside `wit!` braces, which
+//! rustfmt ignores, or is marked to be skipped. The output refers only to `aspen_client`, through
+//! paths that WIT names cannot shadow.
 
 use std::fmt::Write;
 
 use aspen_core::function::Type;
 
-use crate::client_gen::model::{Form, Function, Module, NamedType, Part, Shape};
+use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
 
-/// The longest line of rustfmt, which breaks longer signatures.
+/// The line width at which rustfmt wraps signatures.
 const COLUMNS: usize = 100;
 
 /// Returns the text of a module.
@@ -98,7 +99,8 @@ impl Writer<'_> {
                 "    Self { component }",
                 "}",
                 "",
-                "/// Asks the cluster whether the component has the functions that this was made for.",
+                "/// Asks the cluster whether the component has the functions that this was made \
+                 for.",
                 "pub async fn check(&self) -> Result<(), typed::CheckError> {",
                 "    self.component.check(SIGNATURES).await",
                 "}",
@@ -145,8 +147,8 @@ impl Writer<'_> {
         self.skip_long(4, start);
     }
 
-    /// Keeps rustfmt away from a type that is too long for a line: the place of its breaks would depend on
-    /// rustfmt's settings.
+    /// Makes rustfmt skip a type that exceeds one line, since its wrapping would depend on the
+    /// settings.
     fn skip_long(&mut self, indent: usize, start: usize) {
         let is_code = |line: &&str| !line.trim_start().starts_with("///");
         let mut code = self.text[start..].lines().filter(is_code);
@@ -166,30 +168,30 @@ impl Writer<'_> {
             // The name in the WIT, not the type behind it.
             Some(_) => (function.result.as_ref().map_or("()".into(), |s| self.owned(s)), None),
         };
-        // Without an error type the default is one that has no values.
+        // The default error type is uninhabited.
         err.map_or_else(|| format!("typed::Call<{ok}>"), |err| format!("typed::Call<{ok}, {err}>"))
     }
 
     fn named(&mut self, named: &NamedType) {
-        let NamedType { wit, rust, docs, form, .. } = named;
+        let NamedType { wit, rust, docs, definition, .. } = named;
         self.text.push('\n');
         self.docs(0, docs.as_ref());
         let start = self.text.len();
-        let (form, parts) = match form {
-            Form::Alias(shape) => {
+        let (definition, parts) = match definition {
+            Definition::Alias(shape) => {
                 let ty = self.owned(shape);
                 self.line(0, &format!("pub type {rust} = {ty};"));
                 return self.skip_long(0, start);
             }
-            Form::Record(parts) => ("record", parts),
-            Form::Variant(parts) => ("variant", parts),
-            Form::Enum(parts) => ("enum", parts),
-            Form::Flags(parts) => ("flags", parts),
+            Definition::Record(parts) => ("record", parts),
+            Definition::Variant(parts) => ("variant", parts),
+            Definition::Enum(parts) => ("enum", parts),
+            Definition::Flags(parts) => ("flags", parts),
         };
-        let is_struct = matches!(form, "record" | "flags");
+        let is_struct = matches!(definition, "record" | "flags");
         let mut shapes = parts.iter().filter_map(|part| part.shape.as_ref());
         let has_float = shapes.any(|shape| self.module.has_float(shape));
-        let traits = match form {
+        let traits = match definition {
             "flags" => "Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash",
             "enum" => "Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash",
             _ if has_float => "Clone, Debug, PartialEq",
@@ -211,7 +213,7 @@ impl Writer<'_> {
         self.line(0, "}");
         self.skip_long(0, start);
         self.lines(0, &["", "aspen_client::wit! {"]);
-        self.line(4, &format!("{form} {rust} = \"{wit}\" {{"));
+        self.line(4, &format!("{definition} {rust} = \"{wit}\" {{"));
         for Part { wit, rust, shape, .. } in parts {
             let payload = if !is_struct && shape.is_some() { "(payload)" } else { "" };
             self.line(8, &format!("{rust}{payload} = \"{wit}\","));
@@ -258,7 +260,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes a comment of the WIT. Code in it is not Rust, and rustdoc must not run it.
+    /// Writes a WIT comment. Any code in it is not Rust, so rustdoc must not run it.
     fn docs(&mut self, indent: usize, docs: Option<&String>) {
         let mut is_code = false;
         for line in docs.into_iter().flat_map(|docs| docs.trim_end().lines()) {
@@ -278,7 +280,7 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the Rust type of a type without parts.
+/// Returns the Rust type for a primitive.
 #[expect(clippy::unreachable, reason = "no Shape::Leaf holds a type with parts")]
 fn leaf(ty: &Type) -> &'static str {
     match ty {

@@ -1,7 +1,8 @@
-//! `aspen access`: who may do what.
+//! `aspen access`: role-based access control.
 //!
-//! Promises that the text of a ticket goes to standard output alone, so it can be written to a file, and that a change
-//! has taken effect when its command ends. Leaves out the check of requests (`aspen-node`).
+//! Guarantees that a ticket is printed on its own to standard output, so it can be redirected, and
+//! that a change is in effect when the command exits. Out of scope: authorizing requests
+//! (`aspen-node`).
 
 mod holdings;
 mod keys;
@@ -18,7 +19,7 @@ use aspen_core::key::Pattern;
 use aspen_net::limits::TICKET_NODES_MAX;
 use aspen_net::{PeerAddr, PeerId, Secret};
 use aspen_node::replace_file;
-use aspen_store::folder_of;
+use aspen_store::directory_of;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -27,32 +28,42 @@ use self::keys::{complete, new_key, rescue, ticket};
 use self::reports::{list, log, usage, who, whole_list};
 use crate::commands::values::{Limit, duration, limit, name};
 use crate::failure::Failure;
-use crate::print::{say, tell};
+use crate::print::{emit, say};
 
 const ACCESS_HELP: &str = "\
 Permissions:
-  call:shop:sell      call this function; it reads and writes for its caller, who needs no permission on keys
-  query:shop:stock    run this function as a query; dry-run:shop:sell allows dry runs and historical queries
+  call:shop:sell      call this function; it reads and writes for its caller, who needs no \
+    permission on keys
+  query:shop:stock    run this function as a query; dry-run:shop:sell allows dry runs and \
+    historical queries
   read:orders/*       get, scan and watch these keys, now and in the past (*: all that begin so)
   write:orders/*      set and remove them
-  deploy:shop         upload components under this name, read their logs, schedule calls; they touch only the
-                      keys of their deployer, unless `reach` gives the name a key scope
+  deploy:shop         upload components under this name, read their logs, schedule calls; they \
+    touch only the
+                      keys of their deployer, unless `scope` gives the name a key scope
   observe, backup     see the state of nodes; read everything that a backup has
-  sign:shop           sign components for this name; while a role has this, the name takes no unsigned component
+  sign:shop           sign components for this name; while a role has this, the name takes no \
+    unsigned component
   join                let one node into the cluster: see `invite`
   admin               everything but sign
   Without its last part a permission is about all: `call:shop`, `read`.
 
 Examples:
   aspen access role till call:shop:sell 'read:catalog/*'       make a role, or change it
-  aspen access add till-1 --role till --ticket till-1.ticket   make a principal with this role, and its ticket
-  aspen access reach shop 'shop/*' 'catalog/*'                 functions of `shop` touch no other keys
-  aspen access budget 'reports/*' 200                          each node does 200 units a second for these keys
+  aspen access add till-1 --role till --ticket till-1.ticket   make a principal with this role, \
+    and its ticket
+  aspen access scope shop 'shop/*' 'catalog/*'                 functions of `shop` touch no other \
+    keys
+  aspen access budget 'reports/*' 200                          each node does 200 units a second \
+    for these keys
   aspen access invite n4 --ticket n4.ticket                    a ticket for one `aspen node --join`
   aspen access who write:catalog/7                             who may do this?
-  aspen access rotate till-1 --ticket new.ticket               a new key; the old one is valid for a day
-  aspen access holdings                                        sessions, leases and schedules of each principal
-  aspen access remove till-1                                   no node serves it when the command ends";
+  aspen access rotate till-1 --ticket new.ticket               a new key; the old one is valid for \
+    a day
+  aspen access holdings                                        sessions, leases and schedules of \
+    each principal
+  aspen access remove till-1                                   no node serves it when the command \
+    ends";
 
 /// `aspen access`
 #[derive(Debug, Args)]
@@ -61,7 +72,7 @@ pub struct Access {
     /// Print as JSON.
     #[arg(long, global = true)]
     pub json: bool,
-    /// Another action than to list roles and principals.
+    /// The action; by default, roles and principals are listed.
     #[command(subcommand)]
     pub command: Option<AccessCommand>,
 }
@@ -69,66 +80,69 @@ pub struct Access {
 /// An action on the access list.
 #[derive(Debug, Subcommand)]
 pub enum AccessCommand {
-    /// Make a role of permissions, or give a role other permissions.
+    /// Create a role, or replace its permissions.
     Role {
-        /// The name of the role: a new one, or one that exists.
+        /// The name of a new or existing role.
         #[arg(value_parser = name)]
         role: Name,
-        /// The permissions: all that the role has from now on.
+        /// The role's complete set of permissions.
         #[arg(required = true)]
         permissions: Vec<Permission>,
     },
-    /// Remove a role that no principal has.
+    /// Remove a role that is not assigned to any principal.
     RemoveRole {
         /// The name of the role to remove.
         #[arg(value_parser = name)]
         role: Name,
     },
-    /// Make a principal, which is a client's key with roles; prints its ticket.
+    /// Create a principal (a client key with roles) and print its ticket.
     Add {
         /// A name for the new principal, such as the name of its application.
         #[arg(value_parser = name)]
         principal: Name,
-        /// A role; give the option once for each.
+        /// Role to assign; repeat for multiple roles.
         #[arg(long = "role", value_name = "ROLE", required = true, value_parser = name)]
         roles: Vec<Name>,
         #[command(flatten)]
         limits: Limits,
-        /// Write the ticket to this new file, which only its owner can read, instead of printing it.
+        /// Write the ticket to this new file, which only its owner can read, instead of printing
+        /// it.
         #[arg(long, value_name = "FILE")]
         ticket: Option<PathBuf>,
-        /// The public key of a client that keeps its secret, from `new-key`: the ticket then has no secret, and the
-        /// client adds it with `complete`.
+        /// Use this public key from `new-key`. The ticket then contains no secret; the client adds
+        /// its own with `complete`.
         #[arg(long)]
         key: Option<PeerId>,
     },
-    /// Make a ticket that lets one node join, and nothing else; prints the ticket.
+    /// Create and print a ticket that only allows one node to join.
     Invite {
         /// The principal of the ticket, such as the name of the machine.
         #[arg(value_parser = name)]
         principal: Name,
-        /// The time in which the node must join.
+        /// How long the node has to join.
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
         expires: Duration,
-        /// Only the node with this public key: `aspen access new-key DATA/node.key` prints it on the node's machine.
+        /// Admit only the node with this public key, printed by
+        /// `aspen access new-key DATA/node.key` on its machine.
         #[arg(long, value_name = "KEY")]
         node_key: Option<PeerId>,
-        /// Write the ticket to this new file, which only its owner can read, instead of printing it.
+        /// Write the ticket to this new file, which only its owner can read, instead of printing
+        /// it.
         #[arg(long, value_name = "FILE")]
         ticket: Option<PathBuf>,
     },
-    /// Give a principal other roles, another end or another budget; the rest stays.
+    /// Change a principal's roles, expiry or budget; other settings are kept.
     Change {
         /// The name of the principal to change.
         #[arg(value_parser = name)]
         principal: Name,
-        /// A role; give the option once for each that the principal has from now on.
+        /// Role to assign, replacing the current roles; repeat for multiple roles.
         #[arg(long = "role", value_name = "ROLE", value_parser = name)]
         roles: Vec<Name>,
         #[command(flatten)]
         limits: Limits,
     },
-    /// Remove a principal: when the command ends, no node serves its key.
+    /// Remove a principal. Once the command returns, no node accepts its key.
     Remove {
         /// The name of the principal to remove.
         #[arg(value_parser = name)]
@@ -138,34 +152,36 @@ pub enum AccessCommand {
     Rotate(Rotate),
     /// Print the shared resources that each principal holds, on the shard where it holds most.
     Holdings,
-    /// End the sessions, read views, schedules and unfinished uploads of a principal.
+    /// Release a principal's sessions, read views, schedules and unfinished uploads.
     Release {
-        /// The name of the principal, also of a removed one, or the number that `holdings` prints.
+        /// The name of a current or removed principal, or the number that `holdings` prints.
         #[arg(value_parser = owner)]
         principal: Owner,
-        /// Also end its leases and times to live. This deletes their keys.
+        /// Also revoke its leases and TTLs. This deletes their keys.
         #[arg(long)]
         leases: bool,
     },
-    /// Set the key scope of a name: its functions touch these keys alone, whoever calls them.
+    /// Set an alias's key scope: the keys its functions can access, regardless of the caller.
     ///
     /// Without one, a function may read and write the keys that its deployer could read and write
     /// when it deployed the component.
-    Reach {
-        /// The component's name, or the beginning of names: `shop`, `shop-*`.
+    Scope {
+        /// An alias or alias prefix: `shop`, `shop-*`.
         names: Pattern,
         /// The keys that the functions may read and write.
         #[arg(required_unless_present = "everything")]
         keys: Vec<Pattern>,
-        /// Remove the key scope, so that the keys of the deployer apply: all keys for an administrator.
+        /// Remove the key scope, so that the keys of the deployer apply: all keys for an
+        /// administrator.
         #[arg(long, conflicts_with = "keys")]
         everything: bool,
     },
-    /// Bound the work that each node does for the keys of a prefix, for all clients together.
+    /// Limit the work that each node does for a key prefix, across all clients.
     Budget {
         /// The prefix, such as `reports/*`.
         prefix: Pattern,
-        /// Units a second, or any. A request is a unit, and so are 4 KiB in either direction and a million fuel.
+        /// Units per second, or any. One unit is a request, 4 KiB in either direction, or a million
+        /// fuel.
         #[arg(value_parser = |text: &str| limit(text, "any", units))]
         units: Limit<u32>,
     },
@@ -175,28 +191,29 @@ pub enum AccessCommand {
         /// The permission, such as `write:catalog/7` or `call:shop:sell`.
         permission: Permission,
     },
-    /// Print what each principal has asked of the nodes since they started, and what was refused; also budgets and quotas.
+    /// Print each principal's requests and denials since the nodes started, plus budgets and
+    /// quotas.
     Usage,
-    /// Print the last changes of roles and principals: when, by whom, what.
+    /// Print recent changes to roles and principals, with their time and author.
     Log,
-    /// Make a secret key for a client, and print its public key for `add --key`.
+    /// Generate a client's secret key and print its public key for `add --key`.
     NewKey {
         /// The file for the secret key.
         file: PathBuf,
     },
-    /// Print a ticket without a secret again, with the secret of this client.
+    /// Add this client's secret to a ticket that has none, and print the result.
     Complete {
-        /// The ticket: a text or a file.
+        /// The ticket, as a string or a file.
         ticket: String,
-        /// The file that `new-key` made.
+        /// The file created by `new-key`.
         #[arg(long, value_name = "FILE")]
         key_file: PathBuf,
     },
     /// Print an administrator's ticket for a stopped node, when no administrator is left.
     ///
-    /// The node takes the ticket from its next start until the one after.
+    /// The ticket is valid only during the node's next run.
     Rescue {
-        /// The node's folder.
+        /// The node's directory.
         data: PathBuf,
     },
 }
@@ -207,10 +224,10 @@ pub struct Rotate {
     /// The name of the principal.
     #[arg(value_parser = name)]
     pub principal: Name,
-    /// The time for which the old key stays valid; 0 revokes all earlier keys at once.
+    /// How long the old key remains valid; 0 revokes all earlier keys immediately.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration)]
     pub overlap: Duration,
-    /// Create no key, but revoke the old key of the last rotation now.
+    /// Revoke the old key from the last rotation now, without creating a new one.
     #[arg(long, conflicts_with_all = ["overlap", "ticket", "key"])]
     pub finish: bool,
     /// Write the ticket to this new file, which only its owner can read, instead of printing it.
@@ -224,11 +241,12 @@ pub struct Rotate {
 /// The limits of a principal.
 #[derive(Debug, Args)]
 pub struct Limits {
-    /// The time after which the principal has no permission any more: 12h, 30d or never. A new principal has none
+    /// Expire the principal after this time: 12h, 30d or never. New principals do not expire by
+    /// default
     #[arg(long, value_name = "TIME", value_parser = |text: &str| limit(text, "never", duration))]
     pub expires: Option<Limit<Duration>>,
-    /// The units of work that each node does for the principal in a second, or any. A request is a unit, and so are
-    /// 4 KiB in either direction and a million fuel. A new principal has no limit
+    /// Work units per second on each node, or any. One unit is a request, 4 KiB in either
+    /// direction, or a million fuel. New principals are unlimited by default
     #[arg(long, value_name = "UNITS", value_parser = |text: &str| limit(text, "any", units))]
     pub budget: Option<Limit<u32>>,
 }
@@ -247,7 +265,7 @@ impl Access {
             AccessCommand::Rescue { data } => ("ticket", rescue(data)),
             _ => return None,
         };
-        Some(made.and_then(|text| tell(self.json, &text, &json!({ field: text }))))
+        Some(made.and_then(|text| emit(self.json, &text, &json!({ field: text }))))
     }
 }
 
@@ -294,13 +312,13 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
             must_exist("principal", principal, list.principals.contains_key(principal))?;
             change(client, AccessChange::RemovePrincipal { principal: principal.clone() }).await
         }
-        AccessCommand::Reach { names, keys, everything } => {
+        AccessCommand::Scope { names, keys, everything } => {
             if *everything {
                 let list = whole_list(client).await?;
-                must_exist("reach of", names, list.reaches.contains_key(names))?;
+                must_exist("key scope of", names, list.key_scopes.contains_key(names))?;
             }
             let (names, keys) = (names.clone(), keys.clone());
-            change(client, AccessChange::SetReach { names, keys }).await
+            change(client, AccessChange::SetKeyScope { names, keys }).await
         }
         AccessCommand::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
         AccessCommand::Rotate(options) => rotate(client, options, json).await,
@@ -328,7 +346,7 @@ async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), 
         must_exist("principal", principal, present.is_some())?;
         let silent = change(client, rotation(present.unwrap_or(Caller::LOCAL), 0)).await?;
         let text = format!("{principal} has one valid key");
-        return tell(as_json, &text, &json!({ "change": text, "silent": silent }));
+        return emit(as_json, &text, &json!({ "change": text, "silent": silent }));
     }
     let secret = Secret::generate();
     let public = Caller::new(*key.unwrap_or_else(|| secret.public()).as_bytes());
@@ -362,7 +380,7 @@ async fn invitation(
     Ok((set_principal(principal, &[role], &limits, Some(secret.public())), secret))
 }
 
-/// Returns a role that may let a node join and nothing else; makes the role if need be.
+/// Returns a role that only allows a node to join, creating it if necessary.
 async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Failure> {
     let key = node.map(|key| key.to_string());
     let role = key.as_ref().map_or("join".into(), |key| format!("join-{key:.12}"));
@@ -404,18 +422,19 @@ fn set_principal(
     }
 }
 
-/// Makes a change, and names the nodes that have not taken it.
+/// Makes a change and reports the nodes that have not applied it.
 async fn change(client: &Client, change: AccessChange) -> Result<Vec<NodeId>, Failure> {
     let silent: Vec<NodeId> = client.change_access(change).await?;
     for node in &silent {
         eprintln!(
-            "aspen: warning: {node} does not answer; it serves no client before it has heard of the change"
+            "aspen: warning: {node} does not answer; it serves no client before it has heard of \
+             the change"
         );
     }
     Ok(silent)
 }
 
-/// Makes a principal, and prints its ticket or writes it to a file.
+/// Creates a principal and prints its ticket or writes it to a file.
 async fn add(
     client: &Client,
     principal: AccessChange,
@@ -427,20 +446,21 @@ async fn add(
         let message = format!("{} exists: remove it, or name another file", file.display());
         return Err(Failure::Refused { message });
     }
-    if let Some(folder) = file.map(folder_of).filter(|folder| !folder.is_dir()) {
-        let message = format!("{} is no folder: make it, or name another file", folder.display());
+    if let Some(directory) = file.map(directory_of).filter(|directory| !directory.is_dir()) {
+        let message =
+            format!("{} is not a directory: make it, or name another file", directory.display());
         return Err(Failure::Refused { message });
     }
-    // First: nothing may fail between the change and the only copy of the secret.
+    // Do this first: a failure after the change would lose the only copy of the secret.
     let info = client.cluster().await?;
     change(client, principal).await?;
     let nodes = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
     let nodes: Vec<PeerAddr> = nodes.take(TICKET_NODES_MAX).collect();
     let ticket = ticket(info.cluster, nodes, secret)?;
-    let print = || tell(as_json, &ticket, &json!({ "ticket": ticket }));
+    let print = || emit(as_json, &ticket, &json!({ "ticket": ticket }));
     let Some(file) = file else { return print() };
     if let Err(error) = replace_file(file, format!("{ticket}\n").as_bytes()) {
-        // The secret is nowhere else.
+        // This is the only copy of the secret.
         eprintln!("aspen: warning: {error}; the ticket is printed instead");
         return print();
     }

@@ -1,4 +1,4 @@
-//! `aspen audit`: changes of the cluster and refusals, with their authors.
+//! `aspen audit`: cluster changes and denied requests, and who made them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,30 +13,31 @@ use crate::print::{print_on, time};
 
 const AUDIT_HELP: &str = "\
 Kinds:
-  change      a client asked to change rights, members, quotas or the retention
-  deploy      a client asked to change a name or a schedule
-  denial      a principal lacked a permission
-  stranger    an unknown key tried to connect
+  change           a client asked to change rights, members, quotas or the retention
+  deploy           a client asked to change a name or a schedule
+  denial           a principal lacked a permission
+  unauthenticated  an unknown key tried to connect
 
 Examples:
   aspen audit --since 1h --kind denial
   aspen audit --follow --json >> audit.jsonl     keep more than the cluster does
-  aspen watch _aspen/audit/change/               the same events as keys, for scans, watches and consumers";
+  aspen watch _aspen/audit/change/               the same events as keys, for scans, watches and \
+    consumers";
 
-/// The time between two looks for new events.
+/// The polling interval for new events.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// `aspen audit`
 #[derive(Debug, Args)]
 #[command(after_help = AUDIT_HELP)]
 pub struct Audit {
-    /// Only events of this kind; give the option once for each [default: all]
+    /// Show only events of this kind; repeat for multiple kinds [default: all]
     #[arg(long = "kind", value_name = "KIND", value_parser = kind)]
     pub kinds: Vec<AuditKind>,
-    /// Only events from this moment on: 10m (so long ago) or 2030-01-31T08:00:00Z.
+    /// Show only events since this time: 10m (ago) or 2030-01-31T08:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub since: Option<u64>,
-    /// Go on with new events, also over outages, until Ctrl-C or --timeout.
+    /// Keep printing new events, even across outages, until Ctrl-C or --timeout.
     #[arg(long)]
     pub follow: bool,
     /// Print a line of JSON for each event.
@@ -46,7 +47,7 @@ pub struct Audit {
 
 fn kind(text: &str) -> Result<AuditKind, &'static str> {
     let found = AuditKind::ALL.into_iter().find(|kind| kind.as_str() == text);
-    found.ok_or("expected change, deploy, denial or stranger")
+    found.ok_or("expected change, deploy, denial or unauthenticated")
 }
 
 /// Runs `aspen audit`.

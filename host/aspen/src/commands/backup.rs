@@ -1,4 +1,4 @@
-//! `aspen backup`: everything of a cluster in a folder or a stream, and the check of a backup.
+//! `aspen backup`: backs up a cluster to a directory or stream, and checks backups.
 
 use std::fs::File;
 use std::io::{IsTerminal, Write};
@@ -22,24 +22,29 @@ use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
 use crate::metrics::{replace_file, text_of_backup};
-use crate::print::{exact_time, say, size, tell};
+use crate::print::{emit, exact_time, say, size};
 
 pub const BACKUP_HELP: &str = "\
 Examples:
-  aspen backup /backup/monday                        everything as of now; Ctrl-C, and the same again goes on
-  aspen backup - | ssh vault 'cat > monday.tar'      as one stream; `tar x` makes the folder of it
-  aspen backup follow /backup/all --keep 7d          goes on for ever: every moment of the last week
+  aspen backup /backup/monday                        everything as of now; Ctrl-C, and the same \
+    command resumes
+  aspen backup - | ssh vault 'cat > monday.tar'      as one stream; `tar x` makes the directory of \
+    it
+  aspen backup follow /backup/all --keep 7d          continuous: point-in-time recovery for the \
+    last week
   aspen backup check /backup/all                     reads all of it and compares the checksums
-  aspen restore /backup/all --to 5m --data n1        makes a new cluster as of five minutes ago; start it with:
+  aspen restore /backup/all --to 5m --data n1        makes a new cluster as of five minutes ago; \
+    start it with:
                                                      aspen node --data n1";
 
 /// `aspen backup`
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = BACKUP_HELP)]
 pub struct Backup {
-    /// The folder of the backup: a new one, or one whose backup was interrupted. `-` prints a tar archive of that folder.
+    /// A new backup directory, or an interrupted backup to resume. `-` writes a tar archive to
+    /// standard output.
     #[arg(required = true)]
-    pub folder: Option<PathBuf>,
+    pub directory: Option<PathBuf>,
     #[command(flatten)]
     pub copying: Copying,
     /// Print time, keys and bytes as JSON.
@@ -53,8 +58,8 @@ pub struct Backup {
 /// How a cluster is copied.
 #[derive(Debug, Args)]
 pub struct Copying {
-    /// Copy at most this much a second: 16MiB, or max. Without the option a backup of up to 16 shards rests most of its
-    /// first five minutes while others write much
+    /// Maximum bytes copied per second: 16MiB, or max. By default, a backup of up to 16 shards is
+    /// throttled for its first five minutes under heavy write load
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub rate: Option<u64>,
     #[command(flatten)]
@@ -70,16 +75,17 @@ pub struct Encryption {
     pub recipient: Vec<Recipient>,
 }
 
-/// Another action on backups.
+/// The backup subcommands.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Make a backup that goes on for ever, a few seconds behind: every moment can be restored.
+    /// Run a continuous backup for point-in-time recovery, a few seconds behind the cluster.
     Follow(Follow),
     /// Recover from the loss of a quorum: make a backup from the data directories that are left.
     FromNode(FromNode),
     /// Check that a backup restores: read every file, and look for missing ones. Needs no cluster.
     Check(Check),
-    /// Make a secret key for encrypted backups, and print its public key. Those of age-keygen do as well.
+    /// Generate a secret key for encrypted backups and print its public key. Keys from age-keygen
+    /// also work.
     NewKey(NewKey),
 }
 
@@ -87,23 +93,23 @@ pub enum BackupCommand {
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Follow {
-    /// The folder of the backup: a new one, or that of an earlier run, which this one goes on with.
-    pub folder: PathBuf,
+    /// A new backup directory, or an existing continuous backup to resume.
+    pub directory: PathBuf,
     /// Save the changes this often.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = interval)]
     pub every: Duration,
-    /// Copy everything anew this often: a restore reads the changes since then.
+    /// Interval between full backups; a restore reads the changes since the preceding one.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = interval)]
     pub whole_every: Duration,
-    /// Remove what only older moments need [default: keep everything]
+    /// Remove data needed only for restore points older than this [default: keep everything]
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub keep: Option<Duration>,
-    /// Keep the latest saved moment in this file, for the textfile collector of Prometheus' node_exporter.
+    /// Write the latest saved timestamp to this file, for node_exporter's textfile collector.
     #[arg(long, value_name = "FILE")]
     pub metrics_file: Option<PathBuf>,
     #[command(flatten)]
     pub copying: Copying,
-    /// Print a line of JSON for whatever is saved.
+    /// Print a line of JSON after each save.
     #[arg(long)]
     pub json: bool,
 }
@@ -112,9 +118,10 @@ pub struct Follow {
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Check {
-    /// The folder of the backup.
-    pub folder: PathBuf,
-    /// Read only what this moment needs, and print its records hash: `aspen verify --records --at` prints the cluster's.
+    /// The directory of the backup.
+    pub directory: PathBuf,
+    /// Check only this point in time and print its records hash, for comparison with
+    /// `aspen verify --records --at`.
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub at: Option<u64>,
     /// The file with the secret key of an encrypted backup.
@@ -128,7 +135,8 @@ pub struct Check {
 /// `aspen backup new-key`
 #[derive(Debug, Args)]
 pub struct NewKey {
-    /// The new file for the secret key. Keep a copy where the backups are not: without it nobody can read them.
+    /// New file for the secret key. Keep a copy separate from the backups; they cannot be read
+    /// without it.
     pub file: PathBuf,
 }
 
@@ -137,22 +145,22 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
     if let Some(BackupCommand::Follow(options)) = &options.command {
         return follow(client, options).await;
     }
-    let Some(folder) = &options.folder else {
-        return Err(Failure::Usage { message: "give a folder for the backup".into() });
+    let Some(directory) = &options.directory else {
+        return Err(Failure::Usage { message: "give a directory for the backup".into() });
     };
     keep_files_private();
-    if folder == Path::new("-") {
+    if directory == Path::new("-") {
         return stream(client, options).await;
     }
     tokio_real::select! {
-        made = make(client, folder, &options.copying, options.json) => made,
+        made = make(client, directory, &options.copying, options.json) => made,
         () = stop_signal() => {
-            Err(Failure::Refused { message: "interrupted: the same command goes on".into() })
+            Err(Failure::Refused { message: "interrupted: run the same command to resume".into() })
         }
     }
 }
 
-/// Prints a backup as a tar archive. Only the files that are not complete yet take room on this machine.
+/// Streams a backup as a tar archive. Only incomplete files use local disk space.
 async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     if options.json || std::io::stdout().is_terminal() {
         let message =
@@ -175,24 +183,24 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes a folder in which threads of a backup may still begin a file each.
-pub fn remove_spool(folder: &Path) {
+/// Removes a directory in which each backup thread may still create one file.
+pub fn remove_spool(directory: &Path) {
     let is_filled = |error: std::io::Error| error.kind() == std::io::ErrorKind::DirectoryNotEmpty;
-    while std::fs::remove_dir_all(folder).is_err_and(is_filled) {}
+    while std::fs::remove_dir_all(directory).is_err_and(is_filled) {}
 }
 
-/// Returns the failure of a command that leaves nothing after a signal.
+/// Returns the failure for an interrupted command that left nothing behind.
 pub fn interrupted() -> Failure {
     Failure::Refused { message: "interrupted: there is no backup".into() }
 }
 
 async fn make(
     client: &Client,
-    folder: &Path,
+    directory: &Path,
     copying: &Copying,
     json: bool,
 ) -> Result<(), Failure> {
-    let (bar, files) = (Bar::new("copied"), copying.encryption.files(folder));
+    let (bar, files) = (Bar::new("copied"), copying.encryption.files(directory));
     let made = backup::make(client, &files, copying.rate, |size| bar.add(size)).await;
     let manifest = made.map_err(refused)?;
     let (time, hash) = (Timestamp::new(manifest.time), RecordsHash::of_manifest(&manifest));
@@ -206,15 +214,15 @@ async fn make(
     )
 }
 
-/// Makes a backup that goes on.
+/// Runs a continuous backup.
 async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     keep_files_private();
-    let Follow { folder, every, whole_every, keep, metrics_file, copying, json } = options;
+    let Follow { directory, every, whole_every, keep, metrics_file, copying, json } = options;
     metrics_file.as_deref().map(must_be_free).transpose()?;
     let (every, base_every, keep, rate) = (*every, *whole_every, *keep, copying.rate);
     let follow = FollowOptions { every, base_every, keep, rate };
     let bar = Bar::new("copied");
-    let tell = |followed: FollowEvent<'_>| match followed {
+    let emit = |followed: FollowEvent<'_>| match followed {
         FollowEvent::Copied(size) => bar.add(size),
         FollowEvent::Until { time, change_sets, is_restorable } => {
             bar.bar.set_message(format!("everything up to {} is saved", exact_time(time)));
@@ -224,7 +232,7 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
                 eprintln!("aspen: warning: cannot write {}: {error}", file.display());
             }
             if *json {
-                // Whoever reads the lines may be gone; the backup goes on.
+                // The backup continues even if the output is closed.
                 let _ =
                     say(&json!({ "until": time.get(), "change_sets": change_sets }).to_string());
             }
@@ -233,12 +241,12 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
             let (Totals { keys, bytes }, time) = (manifest.totals(), manifest.time);
             let at = exact_time(Timestamp::new(time));
             let text = format!("whole backup: {keys} keys, {}, as of {at}", size(bytes));
-            let _ = tell(*json, &text, &json!({ "keys": keys, "bytes": bytes, "time": time }));
+            let _ = emit(*json, &text, &json!({ "keys": keys, "bytes": bytes, "time": time }));
         }
         FollowEvent::Failed(error) => eprintln!("aspen: {error}; trying again"),
     };
-    let files = copying.encryption.files(folder);
-    backup::follow(client, &files, follow, stop_signal(), tell).await.map_err(refused)
+    let files = copying.encryption.files(directory);
+    backup::follow(client, &files, follow, stop_signal(), emit).await.map_err(refused)
 }
 
 /// Returns the failure for an error about a path.
@@ -248,20 +256,20 @@ pub fn refused_at(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 
 /// Checks a backup.
 pub fn check(options: &Check) -> Result<(), Failure> {
-    let files = Files::new(&options.folder, secret_keys(options.key_file.as_deref())?);
+    let files = Files::new(&options.directory, secret_keys(options.key_file.as_deref())?);
     let bar = Bar::new("read");
     let Some(at) = options.at.map(Timestamp::new) else {
         let CheckReport { totals, hash, ranges, differences, .. } =
             backup::check(&files, |size| bar.add(size)).map_err(refused)?;
         return bar.end("good", options.json, totals, hash, &ranges, &differences);
     };
-    let moment = Restorable::find(&files, Some(at)).map_err(refused)?;
-    let differences = moment.differences().to_vec();
-    let (totals, hash) = moment.hash().map_err(refused)?;
+    let restore_point = Restorable::find(&files, Some(at)).map_err(refused)?;
+    let differences = restore_point.differences().to_vec();
+    let (totals, hash) = restore_point.hash().map_err(refused)?;
     bar.end("good", options.json, totals, Some(hash), &[(at, at)], &differences)
 }
 
-/// Makes a key.
+/// Generates a key.
 pub fn new_key(options: &NewKey) -> Result<(), Failure> {
     let (path, key) = (&options.file, Identity::generate());
     let text = format!("# public key: {}\n{}\n", key.to_public(), key.to_string().expose_secret());
@@ -277,9 +285,9 @@ pub fn new_key(options: &NewKey) -> Result<(), Failure> {
 
 impl Encryption {
     /// Returns the directory of a backup with these recipients.
-    pub fn files(&self, folder: &Path) -> Files {
+    pub fn files(&self, directory: &Path) -> Files {
         let (recipients, identities) = (self.recipient.clone(), vec![]);
-        Files::new(folder, Keys { recipients, identities })
+        Files::new(directory, Keys { recipients, identities })
     }
 }
 
@@ -288,11 +296,11 @@ fn recipient(text: &str) -> Result<Recipient, String> {
         .map_err(|_| "expected a public key, age1..., as `aspen backup new-key` prints".into())
 }
 
-/// Reads the secret keys of a file: a key in each line, and comments after `#`.
+/// Reads secret keys from a file, one per line; `#` starts a comment.
 pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
     let Some(path) = path else { return Ok(Keys::default()) };
     let refused = |reason: &dyn std::fmt::Display| {
-        let message = format!("{} is no file with a secret key: {reason}", path.display());
+        let message = format!("{} is not a file with a secret key: {reason}", path.display());
         Failure::Refused { message }
     };
     let text = std::fs::read_to_string(path).map_err(|error| refused(&error))?;
@@ -306,7 +314,7 @@ pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
     Ok(Keys { recipients: vec![], identities })
 }
 
-/// Returns the failure of a command for an error.
+/// Converts a backup error into a command failure.
 pub fn refused(error: BackupError) -> Failure {
     match error {
         BackupError::Request { source } => source.into(),

@@ -1,4 +1,4 @@
-//! The progress of a backup, a check or a restore, and the line at its end.
+//! The progress display and final summary for a backup, check or restore.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::backup::{RecordsHash, Totals, moments};
 use crate::failure::Failure;
-use crate::print::{size, tell};
+use crate::print::{emit, size};
 
 /// The progress, on standard error if that is a terminal.
 pub struct Bar {
@@ -21,7 +21,7 @@ pub struct Bar {
 impl Bar {
     pub fn new(what: &str) -> Bar {
         let bar = ProgressBar::new_spinner();
-        // A template that is wrong would show in the tests of the texts.
+        // The output tests would catch an invalid template.
         if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
             bar.set_style(style);
         }
@@ -45,7 +45,7 @@ impl Bar {
         *self.done.lock().expect("no panic while the lock is held")
     }
 
-    /// Tells the end: the size, the records hash, and the moments that the backup has.
+    /// Prints the summary: size, records hash and restorable time ranges.
     pub fn end(
         &self,
         what: &str,
@@ -64,7 +64,7 @@ impl Bar {
             format!("{what}: {keys} keys, {size}{short}, as of {moments}, in {seconds:.1} s");
         let time = ranges.last().map_or(0, |(_, last)| last.get());
         let ranges: Vec<_> = ranges.iter().map(|(first, last)| [first.get(), last.get()]).collect();
-        tell(
+        emit(
             as_json,
             &text,
             &json!({

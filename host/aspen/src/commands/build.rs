@@ -1,4 +1,4 @@
-//! `aspen new` and `aspen build`: a function to start from, and a component of it.
+//! `aspen new` and `aspen build`: create a function project and build it into a component.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use crate::scaffold;
 /// `aspen new`
 #[derive(Debug, Args)]
 pub struct New {
-    /// Name of the folder and of the function (a-z, 0-9, '-').
+    /// Name of the directory and of the function (a-z, 0-9, '-').
     pub name: String,
     /// The language of the function
     #[arg(long, value_enum, default_value = "rust")]
@@ -26,25 +26,25 @@ pub struct New {
 /// `aspen build`
 #[derive(Debug, Args)]
 pub struct Build {
-    /// The function's folder; or a core module (bank.core.wasm) with its world in a section.
+    /// The function's directory; or a core module (bank.core.wasm) with its world in a section.
     #[arg(default_value = ".")]
     pub dir: PathBuf,
-    /// The component's file [default: NAME.wasm in the function's folder, or NAME.component.wasm
+    /// The component's file [default: NAME.wasm in the function's directory, or NAME.component.wasm
     /// beside the module]
     #[arg(short, long)]
     pub output: Option<PathBuf>,
-    /// Cargo's folder; crates that are built in one folder share their dependencies [default:
+    /// Cargo's directory; crates that are built in one directory share their dependencies [default:
     /// target/guests of the crate's workspace]
     #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]
     pub target_dir: Option<PathBuf>,
 }
 
-/// Makes a function.
+/// Creates a function project.
 pub fn new(options: &New) -> Result<(), Failure> {
     scaffold::create(&options.name, options.lang)
 }
 
-/// Builds a function, and writes the component if a node would take it.
+/// Builds a function and writes the component if a node would accept it.
 pub fn run(options: &Build) -> Result<(), Failure> {
     component(options).map(drop)
 }
@@ -80,8 +80,8 @@ pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
     Ok(component)
 }
 
-/// Returns the text of an error, with the type in the crate's WIT that no function can have: the compiler has
-/// many lines about the code that it made for the type, and none about the type.
+/// Formats a build error, naming any unsupported type in the crate's WIT. The compiler's errors
+/// refer only to the generated code, not to the type.
 fn with_reason(dir: &Path, error: &BuildError) -> String {
     let wit = || from_path(&dir.join("wit"), &Options::default());
     match error {
@@ -93,7 +93,7 @@ fn with_reason(dir: &Path, error: &BuildError) -> String {
     }
 }
 
-/// Returns `NAME.component.wasm` of the target folder as `NAME.wasm`.
+/// Returns `NAME.component.wasm` of the target directory as `NAME.wasm`.
 fn file_name(built: &Path) -> String {
     let name = built.file_name().map(|name| name.to_string_lossy().into_owned());
     name.unwrap_or_default().replace(".component.", ".")

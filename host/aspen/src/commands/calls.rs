@@ -24,21 +24,21 @@ const ARGUMENTS_HELP: &str = r#"Arguments and results:
 #[derive(Debug, Args)]
 #[command(after_help = ARGUMENTS_HELP)]
 pub struct Call {
-    /// The component's name, or sha256: and its hash or the beginning of the hash.
+    /// The component's alias, or sha256: followed by a hash or hash prefix.
     pub name: String,
     /// The name of a function that the component exports.
     pub function: String,
     /// Its arguments: see below.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
-    /// A key of the shard that runs the function: the function may touch keys of that shard alone.
+    /// Routing key. The function runs on this key's shard and can access only that shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// Let the function touch keys of any shard: slower, for it commits as a transaction across shards.
+    /// Allow access to keys on any shard. This is slower because it uses a cross-shard transaction.
     #[arg(long)]
     pub across: bool,
-    /// Change nothing: print the result, the keys that the function reads with their versions, its writes
-    /// and its log lines.
+    /// Print the result, the keys and versions read, the writes and the log lines without
+    /// committing.
     #[arg(long, conflicts_with = "across")]
     pub dry_run: bool,
     /// Print result, fuel and revision as JSON.
@@ -55,21 +55,20 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = format!("{QUERY_HELP}\n\n{ARGUMENTS_HELP}"))]
 pub struct Query {
-    /// The component's name, or sha256: and its hash or the beginning of the hash.
+    /// The component's alias, or sha256: followed by a hash or hash prefix.
     pub name: String,
     /// The name of a function that the component exports.
     pub function: String,
     /// Its arguments: see below.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
-    /// A key of the shard that runs the function: the function sees keys of that shard alone.
+    /// Routing key. The function runs on this key's shard and can read only that shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// Accept a state of this age (such as 5s): any replica may answer.
+    /// Allow data up to this old (such as 5s), so that any replica can respond.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub stale: Option<Duration>,
-    /// Run the function on the keys as they were: 10m (so long ago), 2030-01-31T08:00:00Z, or r42 (after revision 42 of
-    /// the shard).
+    /// Query as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "MOMENT", conflicts_with = "stale", value_parser = at)]
     pub at: Option<At>,
     /// Print result, fuel and revision as JSON.
@@ -135,7 +134,7 @@ pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
     value.map_or(Ok(()), |value| say(&value))
 }
 
-/// Returns the component, as a call names it, and the arguments as the types of the function.
+/// Resolves the component and parses the arguments according to the function's types.
 pub async fn parse(
     client: &Client,
     mode: RunMode,

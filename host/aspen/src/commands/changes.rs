@@ -1,4 +1,4 @@
-//! The commands about changes: watch, versions, retention.
+//! Change log commands: watch, versions, retention.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -27,28 +27,29 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = WATCH_HELP)]
 pub struct Watch {
-    /// Only keys that begin with this, written as a key.
+    /// Watch only keys with this prefix, escaped like a key.
     #[arg(allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: Option<KeyRange>,
-    /// Begin at `start`, the oldest change that is kept; at 10m (so long ago) or 2030-01-31T08:00:00Z; after r42, a revision, if
-    /// the keys lie on one shard; or at the token of an earlier watch, which brings its prefix [default: now].
+    /// Where to start: `start` (the oldest retained change), 10m (ago), 2030-01-31T08:00:00Z, r42
+    /// (after revision 42; single shard only), or a resume token, which includes its prefix
+    /// [default: now].
     #[arg(long, value_name = "PLACE", value_parser = place)]
     pub from: Option<WatchFrom>,
     /// Print the value before each change too.
     #[arg(long, visible_alias = "prev")]
     pub before: bool,
-    /// Leave the values out.
+    /// Omit the values.
     #[arg(long)]
     pub keys_only: bool,
-    /// End after this many commits.
+    /// Exit after this many commits.
     #[arg(long, value_name = "NUMBER")]
     pub commits: Option<u64>,
-    /// Print the commits of all shards in order of time, and after them the time up to which everything is printed:
-    /// a copy made of them is then a state that the store had.
+    /// Print commits from all shards in time order, followed by a watermark. A copy built from them
+    /// is consistent at each watermark.
     #[arg(long, conflicts_with = "commits")]
     pub cuts: bool,
-    /// Print one JSON object a commit, with its cause. `next` is a token for --from; a line with nothing else comes at
-    /// the end, and after each minute without a change.
+    /// Print one JSON object per commit, with its cause. `next` is a token for --from; it is also
+    /// printed on exit and after each idle minute.
     #[arg(long)]
     pub json: bool,
 }
@@ -64,7 +65,7 @@ pub struct Versions {
     /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// Print one JSON object a change, with the record before.
+    /// Print one JSON object per change, including the previous record.
     #[arg(long)]
     pub json: bool,
 }
@@ -78,13 +79,13 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = RETAIN_HELP)]
 pub struct Retain {
-    /// Keep the changes of this time: 30m, 2h, 7d; 0 keeps none.
+    /// Retain changes for this long: 30m, 2h, 7d; 0 retains none.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub time: Option<Duration>,
     /// Keep at most this much on each shard: 64MiB, 1GiB.
     #[arg(long, value_name = "BYTES", value_parser = bytes)]
     pub size: Option<u64>,
-    /// Print one JSON object a shard.
+    /// Print one JSON object per shard.
     #[arg(long)]
     pub json: bool,
 }
@@ -103,11 +104,11 @@ fn place(text: &str) -> Result<WatchFrom, String> {
     })
 }
 
-/// The time without a change after which the place of a watch is told as JSON: the place of the last change may be
-/// forgotten meanwhile.
+/// Idle time after which JSON output reports the watch position, since the last change's position
+/// may fall out of retention.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Prints commits until Ctrl-C or until `timeout`, and tells the place from which to go on.
+/// Prints commits until Ctrl-C or `timeout`, then prints the resume token.
 pub async fn watch(
     client: &Client,
     options: &Watch,
@@ -167,7 +168,7 @@ pub async fn watch(
     let token = watch.token().to_string();
     match json {
         true => say(&json!({ "next": token }).to_string())?,
-        false => eprintln!("(--from goes on from here: {token})"),
+        false => eprintln!("(--from resumes from here: {token})"),
     }
     Ok(())
 }
@@ -208,7 +209,7 @@ async fn watch_cuts(
     }
 }
 
-/// Prints the changes of a key that are kept.
+/// Prints a key's retained changes.
 pub async fn versions(client: &Client, options: &Versions) -> Result<(), Failure> {
     let Versions { key, json } = options;
     let mut versions = client.versions(key.as_bytes())?;
@@ -240,7 +241,8 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
         (None, None) => logs,
         (time, size) => {
             let ms = time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-            // One bound alone turns the change log on: a 0 of the other one does not stay.
+            // Setting either limit enables the change log, so a 0 in the other reverts to the
+            // default.
             let stays = |present, usual| if present == 0 { usual } else { present };
             let usual = Retention::default();
             let ms = ms.unwrap_or_else(|| stays(present.ms, usual.ms));
@@ -326,7 +328,7 @@ fn cause_text(cause: &Cause) -> String {
             format!("schedule {name}, which calls {function}")
         }
         Cause::Expiry => "the end of its time to live".into(),
-        Cause::Across { txn } => format!("transaction {txn} across shards"),
+        Cause::CrossShard { txn } => format!("transaction {txn} across shards"),
     }
 }
 
@@ -350,7 +352,7 @@ fn set_json(set: &ChangeSet, has_before: bool) -> Json {
             "function": function,
         }),
         Cause::Expiry => json!({ "kind": "expiry" }),
-        Cause::Across { txn } => json!({ "kind": "across", "transaction": txn.to_string() }),
+        Cause::CrossShard { txn } => json!({ "kind": "across", "transaction": txn.to_string() }),
     };
     let change = |Change { key, before, after }: &Change| {
         let after = after.as_ref().map(image_json);

@@ -1,4 +1,5 @@
-//! `aspen doctor` without a directory: the checks of `aspen status`, that of a backup, and advice.
+//! `aspen doctor` without a directory: runs the `aspen status` checks and a backup check, and
+//! prints advice.
 //!
 //! ```text
 //! n2 is up to 52000 entries behind on s0 to s3: its disk or its network is slow
@@ -6,7 +7,8 @@
 //! advice: every ticket may do everything: see `aspen access --help`
 //! ```
 //!
-//! Promises exit code 1 if something is wrong now. Advice is about what can go wrong later, and no failure.
+//! Guarantees exit code 1 if there is a current problem. Advice about potential problems does not
+//! count as a failure.
 
 use std::collections::BTreeSet;
 
@@ -25,16 +27,16 @@ use crate::failure::Failure;
 use crate::print::{exact_time, say, time};
 use crate::txn_print::print_ms;
 
-/// Paused schedules or consumers that are named: a line's worth.
+/// Maximum paused schedules or consumers to list, about one line's worth.
 const NAMES_MAX: usize = 5;
 
-/// A backup that is older is a problem.
+/// A backup older than this is reported as a problem.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// A principal whose time is up within this time is worth advice: a week.
+/// Warn about principals that expire within a week.
 const ENDS_SOON_MS: u64 = 7 * DAY_MS;
 
-/// Asks every node, and prints what is wrong, then advice.
+/// Queries every node and prints problems, then advice.
 pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let observation = observe(client).await?;
     let (diagnosis, info) = (observation.diagnosis(), &observation.info);
@@ -42,12 +44,12 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let metrics: Vec<&NodeMetrics> =
         metrics.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
     let mut problems = diagnosis.problems();
-    if let Some(folder) = &options.backup {
-        let files = Files::new(folder, secret_keys(options.key_file.as_deref())?);
+    if let Some(directory) = &options.backup {
+        let files = Files::new(directory, secret_keys(options.key_file.as_deref())?);
         problems.extend(bad_backup(&files, info.cluster));
     }
     let mut advice: Vec<String> = few_nodes(info.placement.nodes.len()).into_iter().collect();
-    // Without a leader these would wait in vain.
+    // Without a leader, these requests would time out.
     if diagnosis.without_leader().is_empty() {
         let (epoch, access) = client.access().await?;
         advice.extend(principals(epoch, &access, now()));
@@ -100,28 +102,28 @@ fn paused_line(kind: &str, found: Result<Vec<String>, RequestError>) -> Option<S
     Some(format!("paused {kind}: {}: `aspen unpause` resumes them", paused.join(", ")))
 }
 
-/// Returns a line unless the backup is of this cluster, restores, and is recent. Of an encrypted
-/// backup without its key, only the presence and the sizes of the files are checked.
+/// Reports a problem unless the backup belongs to this cluster and is restorable and recent. For an
+/// encrypted backup without its key, only file presence and sizes are checked.
 fn bad_backup(files: &Files, cluster: u128) -> Option<String> {
-    let folder = files.folder().display().to_string();
+    let directory = files.directory().display().to_string();
     let checked = match check(files, drop) {
         Err(BackupError::Encrypted { .. }) => Ok(()),
         checked => checked.map(drop),
     };
     match checked.and_then(|()| latest(files)) {
-        Err(BackupError::Incomplete { .. }) => Some(format!("{folder} has no complete backup")),
+        Err(BackupError::Incomplete { .. }) => Some(format!("{directory} has no complete backup")),
         Err(error) => Some(format!("the backup does not restore: {error}")),
         Ok((of, _)) if of != format!("{cluster:032x}") => {
-            Some(format!("{folder} is a backup of another cluster, {of}"))
+            Some(format!("{directory} is a backup of another cluster, {of}"))
         }
-        Ok((_, newest)) => old_backup(newest, &folder),
+        Ok((_, newest)) => old_backup(newest, &directory),
     }
 }
 
-fn old_backup(newest: Timestamp, folder: &str) -> Option<String> {
+fn old_backup(newest: Timestamp, directory: &str) -> Option<String> {
     let age = now().get().saturating_sub(newest.get());
     let line = format!(
-        "the newest moment in {folder} is {}, {} ago: is `aspen backup` still running?",
+        "the newest moment in {directory} is {}, {} ago: is `aspen backup` still running?",
         exact_time(newest),
         print_ms(age / DAY_MS * DAY_MS)
     );
@@ -145,13 +147,13 @@ fn versions(nodes: &[&NodeMetrics]) -> Option<String> {
     (versions.len() > 1).then(|| format!("the upgrade is not finished: {}", all.join(", ")))
 }
 
-/// Returns lines about clients that may do everything, and about those that soon may do nothing.
+/// Returns advice about clients that have unrestricted access or are about to expire.
 fn principals(epoch: u64, list: &AccessList, now: Timestamp) -> Vec<String> {
     if epoch == 0 {
         return vec!["every ticket may do everything: see `aspen access --help`".into()];
     }
     let ends_soon = |until: Timestamp| until > now && until.get() - now.get() < ENDS_SOON_MS;
-    // Its end does not touch the node that has joined.
+    // An invitation's expiry does not affect the node that joined with it.
     let is_invitation = |held: &Principal| {
         held.roles
             .iter()
@@ -192,8 +194,11 @@ mod tests {
             };
             list.change(&change, admin, now).unwrap();
         }
-        let told = principals(1, &list, now);
-        assert!(told.len() == 1 && told[0].starts_with("soon may do nothing"), "{told:?}");
+        let reported = principals(1, &list, now);
+        assert!(
+            reported.len() == 1 && reported[0].starts_with("soon may do nothing"),
+            "{reported:?}"
+        );
         assert!(principals(1, &list, Timestamp::new(now.get() + 9 * DAY_MS)).is_empty());
         assert_eq!(principals(0, &AccessList::default(), now).len(), 1);
     }

@@ -1,4 +1,4 @@
-//! `aspen client-gen`: writes a typed client of a component.
+//! `aspen client-gen`: generates a typed client for a component.
 
 use std::path::PathBuf;
 
@@ -13,18 +13,18 @@ use crate::print::print_bytes;
 /// `aspen client-gen`
 #[derive(Debug, Args)]
 pub struct ClientGen {
-    /// A component (bank.wasm), or WIT: a file, or the folder of the WIT or of its crate. WIT has comments
-    /// too.
+    /// A component (bank.wasm), WIT file, WIT directory or crate directory. Only WIT preserves
+    /// comments.
     #[arg(required_unless_present = "uploaded")]
     pub source: Option<PathBuf>,
-    /// Instead of a file: the cluster's component of this name, or sha256: and a hash. It has no names of
-    /// types; the client names each type after its place.
+    /// Use an uploaded component, given as an alias or sha256: and a hash. It has no type names, so
+    /// types are named after their first use.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["source", "world"])]
     pub uploaded: Option<String>,
     /// The WIT world, if there are several.
     #[arg(long)]
     pub world: Option<String>,
-    /// The name that calls use; it names the struct too [default: the world's or the file's]
+    /// The alias to call, also used to name the struct [default: the world or file name]
     #[arg(long)]
     pub name: Option<String>,
     /// The language of the client
@@ -35,7 +35,7 @@ pub struct ClientGen {
     pub out: Option<PathBuf>,
 }
 
-/// Writes the client of a file or folder.
+/// Generates a client from a file or directory.
 pub fn run(options: &ClientGen) -> Result<(), Failure> {
     let ClientGen { source, world, name, .. } = options;
     let path = source.as_deref().expect("clap wants a source without --uploaded");
@@ -43,7 +43,7 @@ pub fn run(options: &ClientGen) -> Result<(), Failure> {
     write_out(options, &from_path(path, &named)?)
 }
 
-/// Writes the client of an uploaded component.
+/// Generates a client for an uploaded component.
 pub async fn run_uploaded(client: &Client, options: &ClientGen) -> Result<(), Failure> {
     let uploaded = options.uploaded.as_deref().expect("without --uploaded no client is made");
     let manifest = names::describe(client, uploaded).await?;

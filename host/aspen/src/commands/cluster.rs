@@ -1,8 +1,8 @@
 //! `aspen cluster`: the nodes, and the placement of replicas.
 //!
-//! A change is answered as soon as it is part of the placement map. Then the command waits until the
-//! replicas have moved, and prints their progress on standard error once a second. Ctrl-C ends the wait
-//! alone: the cluster goes on, and the same command waits again.
+//! A change is acknowledged as soon as it is in the placement map. The command then waits for the
+//! replicas to move, printing progress to standard error every second. Ctrl-C stops only the wait:
+//! the move continues, and rerunning the command resumes waiting.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,10 +17,11 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::values::{node_number, shard_number};
 use crate::failure::Failure;
-use crate::print::{say, size, tell};
+use crate::print::{emit, say, size};
 
-const FOUNDER_TICKET: &str = "the directory of the bootstrap node has the cluster's first ticket, \
-    which stays valid; if that disk is not safe, revoke the ticket: see \"Keys\" in docs/security.md";
+const BOOTSTRAP_TICKET: &str = "the directory of the bootstrap node has the cluster's first \
+    ticket, which stays valid; if that disk is not safe, revoke the ticket: see \"Keys\" in \
+    docs/security.md";
 
 const NODE_SCHEDULES: &str = "schedules that were created with this node's ticket will pause: \
     check `aspen schedules`, and create them again";
@@ -34,16 +35,16 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Show the placement map: the nodes of each shard's replicas, and the replicas that move.
+    /// Show the placement map: each shard's replicas and any moves in progress.
     Status {
-        /// Show every shard in a line of its own, also if they are more than 16.
+        /// List every shard, even if there are more than 16.
         #[arg(long)]
         shards: bool,
         /// Print as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Let a node in before it starts; `aspen node --join` does this by itself.
+    /// Add a node before it starts; `aspen node --join` does this automatically.
     AddNode {
         /// The node's key and address, `hex@host:port`.
         address: String,
@@ -51,7 +52,7 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Move the replicas of a node to other nodes and remove the node; refused if the others are too few.
+    /// Move a node's replicas elsewhere and remove it; fails if too few nodes would remain.
     RemoveNode {
         /// The node's number, as `members` shows it.
         #[arg(value_parser = node_number)]
@@ -66,8 +67,8 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Begin with the newest profile of functions and the newest protocol, once all nodes run a new version of
-    /// Aspen; after that no node can go back to the old version.
+    /// Enable the latest function profile and protocol once all nodes run a new version of Aspen.
+    /// Nodes cannot be downgraded afterward.
     Upgrade {
         /// Use this profile instead.
         #[arg(long)]
@@ -76,7 +77,7 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Even out the number of replicas of each node.
+    /// Balance replicas evenly across nodes.
     Rebalance {
         /// Do not wait until every replica has arrived.
         #[arg(long)]
@@ -85,15 +86,15 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Move a replica of a shard to a node, while it is in use.
+    /// Move a shard's replica to another node while it stays online.
     Move {
         /// The shard's number.
         #[arg(value_parser = shard_number)]
         shard: u16,
-        /// The node that gets the replica.
+        /// The destination node.
         #[arg(long, value_parser = node_number)]
         to: u64,
-        /// The node that gives the replica [default: of the nodes with a replica, the one with the most]
+        /// The source node [default: the shard's node with the most replicas]
         #[arg(long, value_parser = node_number)]
         from: Option<u64>,
         /// Do not wait until the replica has arrived.
@@ -105,8 +106,8 @@ pub enum Cluster {
     },
 }
 
-/// Interval at which a command that waits prints the progress.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+/// Interval between progress reports.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Shards that are shown without `--shards`: as many as fit a screen.
 const SHARDS_SHOWN: usize = 16;
@@ -125,12 +126,12 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             }
             let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
             match wait(client, *no_wait, is_gone).await {
-                // The command ran with the ticket of that very node.
+                // The command used the removed node's own ticket.
                 Err(failure) if failure.message().contains(&aspen_node::removal_notice(node)) => {}
                 waited => waited?,
             }
             if node == NodeId::new(1) {
-                eprintln!("aspen: warning: {FOUNDER_TICKET}");
+                eprintln!("aspen: warning: {BOOTSTRAP_TICKET}");
             } else {
                 eprintln!("{NODE_SCHEDULES}");
             }
@@ -138,7 +139,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
                 true => format!("node {node} is on its way out"),
                 false => format!("node {node} is no longer a member; its process can be stopped"),
             };
-            tell(*json, &text, &json!({ "node": node.get(), "removed": !no_wait }))
+            emit(*json, &text, &json!({ "node": node.get(), "removed": !no_wait }))
         }
         Cluster::Upgrade { profile, json } => {
             upgrade(client, profile.map(ProfileId::new), *json).await
@@ -147,7 +148,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             let is_there = |info: &ClusterInfo| info.placement.is_settled();
             client.rebalance().await?;
             wait(client, *no_wait, is_there).await?;
-            // The first request left alone the replicas that were under way.
+            // The first request skipped replicas that were already moving.
             client.rebalance().await?;
             wait(client, *no_wait, is_there).await?;
             members(client, *json).await
@@ -161,7 +162,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             wait(client, *no_wait, is_there).await?;
             let info = client.cluster().await?;
             let Some(replicas) = info.placement.replicas(shard) else { return Ok(()) };
-            tell(*json, &shard_line(shard, replicas), &shard_json(shard, replicas))
+            emit(*json, &shard_line(shard, replicas), &shard_json(shard, replicas))
         }
     }
 }
@@ -177,17 +178,17 @@ async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> R
     let when = if is_new { "now" } else { "already" };
     let text =
         format!("functions run with {profile} {when}; no node can go back to an older version");
-    tell(as_json, &text, &json!({ "profile": profile.get(), "new": is_new }))
+    emit(as_json, &text, &json!({ "profile": profile.get(), "new": is_new }))
 }
 
 async fn add(client: &Client, address: &str, as_json: bool) -> Result<(), Failure> {
     let parsed = address.parse::<PeerAddr>();
     let address = parsed.map_err(|error| Failure::Usage {
-        message: format!("{address:?} is no node address (hex@host:port): {error}"),
+        message: format!("{address:?} is not a node address (hex@host:port): {error}"),
     })?;
     let node = client.add_node(&address).await?;
     let text = format!("{address} is node {node}; start it with `aspen node --join`");
-    tell(as_json, &text, &json!({ "node": node.get(), "address": address.to_string() }))
+    emit(as_json, &text, &json!({ "node": node.get(), "address": address.to_string() }))
 }
 
 async fn members(client: &Client, as_json: bool) -> Result<(), Failure> {
@@ -254,7 +255,7 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
     }
     match shards.len() - shown.len() {
         0 => Ok(()),
-        rest => say(&format!("{rest} shards are where they shall be; --shards lists them")),
+        rest => say(&format!("{rest} shards are in place; --shards lists them")),
     }
 }
 
@@ -287,10 +288,10 @@ async fn wait(
         return Ok(());
     }
     let begun = Instant::now();
-    let tell = async {
+    let emit = async {
         let mut last = vec![];
         loop {
-            tokio_real::time::sleep(TELL_EVERY).await;
+            tokio_real::time::sleep(REPORT_EVERY).await;
             let Ok(info) = client.cluster().await else { continue };
             let lines = progress(client, &info).await;
             for line in lines.iter().filter(|line| !last.contains(*line)) {
@@ -301,11 +302,12 @@ async fn wait(
     };
     tokio_real::select! {
         settled = client.settle(is_there) => settled.map(|_| ()).map_err(Failure::from),
-        () = tell => Ok(()),
+        () = emit => Ok(()),
     }
 }
 
-/// Returns a line for each shard with replicas under way: its replicas, and the progress of new ones.
+/// Returns a line for each shard with a move in progress, listing its replicas and the new ones'
+/// progress.
 async fn progress(client: &Client, info: &ClusterInfo) -> Vec<String> {
     let placed = (0..).map(ShardId::new).zip(&info.placement.shards);
     let moving: BTreeMap<ShardId, &Replicas> =

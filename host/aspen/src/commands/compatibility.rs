@@ -1,8 +1,8 @@
-//! The check that a name keeps its functions when it gets another component.
+//! Checks for breaking changes when an alias is pointed to another component.
 //!
-//! Promises that callers of the name still find each function with its types, unless the user allows the break.
-//! Leaves out rollbacks: they go back to a component that callers know. Two users who point one name at the same
-//! moment are not seen.
+//! Guarantees that the alias keeps every function and signature unless the user allows the break.
+//! Out of scope: rollbacks, which return to a component that callers already know, and concurrent
+//! updates to one alias.
 
 use std::fmt::Write;
 
@@ -12,10 +12,10 @@ use clap::Args;
 
 use crate::failure::Failure;
 
-/// The flag of the commands that give a name another component.
+/// The flag shared by commands that repoint an alias.
 #[derive(Debug, Args)]
 pub struct Compatibility {
-    /// Go on also if the new component lacks functions that the name has now, or changes their types.
+    /// Proceed even if the new component removes functions or changes their types.
     #[arg(long)]
     pub allow_breaking: bool,
 }
@@ -30,7 +30,7 @@ impl Compatibility {
             Ok(before) => before,
             // The name is new.
             Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => return Ok(()),
-            // The upload itself says which permission it takes.
+            // The upload itself reports the required permission.
             Err(error) if error.is_denied() => return Ok(()),
             Err(error) => return Err(error.into()),
         };

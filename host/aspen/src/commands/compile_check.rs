@@ -8,17 +8,17 @@ use clap::Args;
 /// `aspen compile-check`
 #[derive(Debug, Args)]
 pub struct CompileCheck {
-    /// Optimisation level of the compiler: none or speed.
+    /// Compiler optimization level: none or speed.
     pub level: String,
-    /// Limit of CPU time in seconds.
+    /// CPU time limit in seconds.
     pub seconds: u64,
-    /// Limit of memory in MiB.
+    /// Memory limit in MiB.
     pub mib: u64,
     /// The file for the compiled code.
     pub keep: Option<PathBuf>,
 }
 
-/// Compiles the component of standard input. The exit code tells the node the result.
+/// Compiles a component from standard input. The exit code reports the result to the node.
 pub fn run(options: &CompileCheck) -> ExitCode {
     let CompileCheck { level, seconds, mib, keep } = options;
     aspen_functions::compile_check(level, *seconds, *mib, keep.as_deref())

@@ -1,4 +1,4 @@
-//! The commands about components and the names that point to them.
+//! Commands for components and their aliases.
 
 use std::path::PathBuf;
 
@@ -13,14 +13,14 @@ use crate::commands::sign::SignatureOption;
 use crate::commands::upload_bar::UploadBar;
 use crate::commands::values::read_file;
 use crate::failure::Failure;
-use crate::print::{say, tell, time as print_time, warn};
+use crate::print::{emit, say, time as print_time, warn};
 
 /// `aspen upload`
 #[derive(Debug, Args)]
 pub struct Upload {
     /// The component's file.
     pub file: PathBuf,
-    /// The name that calls use.
+    /// The alias that calls use.
     #[arg(long)]
     pub name: String,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub struct Functions {
 /// `aspen history`
 #[derive(Debug, Args)]
 pub struct History {
-    /// The name under which the components were uploaded.
+    /// The alias under which the components were uploaded.
     pub name: String,
     /// Print as JSON.
     #[arg(long)]
@@ -53,9 +53,9 @@ pub struct History {
 /// `aspen alias`
 #[derive(Debug, Args)]
 pub struct Alias {
-    /// The name, old or new.
+    /// A new or existing alias.
     pub name: String,
-    /// The component: another name that points to it, or sha256: and its hash or the beginning of the hash.
+    /// The component: another alias, or sha256: followed by a hash or hash prefix.
     pub component: String,
     #[command(flatten)]
     pub compatibility: Compatibility,
@@ -69,9 +69,9 @@ pub struct Alias {
 /// `aspen rollback`
 #[derive(Debug, Args)]
 pub struct Rollback {
-    /// The name that shall point to an earlier component.
+    /// The alias to roll back.
     pub name: String,
-    /// To this component of its history: sha256: and the hash or its beginning.
+    /// Roll back to this component in the history: sha256: followed by a hash or hash prefix.
     #[arg(long)]
     pub to: Option<String>,
     /// Print as JSON.
@@ -82,15 +82,16 @@ pub struct Rollback {
 /// `aspen canary`
 #[derive(Debug, Args)]
 pub struct Canary {
-    /// The name whose calls are shared with a second component.
+    /// The alias whose calls are split with the canary.
     pub name: String,
-    /// The second component: a name, or sha256: and a hash or its beginning.
+    /// The canary component: an alias, or sha256: followed by a hash or hash prefix.
     #[arg(long, requires = "percent")]
     pub to: Option<String>,
-    /// Number of tags of keys in a hundred (1 to 100); all calls with one tag go the same way.
+    /// Percentage of key tags routed to the canary (1 to 100); calls with the same tag use the same
+    /// component.
     #[arg(long, requires = "to", value_parser = clap::value_parser!(u8).range(1..=100))]
     pub percent: Option<u8>,
-    /// End the share: all calls go to the component that the name points to.
+    /// Stop the canary and route all calls to the alias's current component.
     #[arg(long, conflicts_with = "to")]
     pub off: bool,
     #[command(flatten)]
@@ -105,7 +106,7 @@ pub struct Canary {
 /// `aspen remove`
 #[derive(Debug, Args)]
 pub struct Remove {
-    /// The name to remove, with its history.
+    /// The alias to remove, with its history.
     pub name: String,
     /// Print as JSON.
     #[arg(long)]
@@ -115,7 +116,7 @@ pub struct Remove {
 /// `aspen describe`
 #[derive(Debug, Args)]
 pub struct Describe {
-    /// The component's name, or sha256: and its hash or the beginning of the hash.
+    /// The component's alias, or sha256: followed by a hash or hash prefix.
     pub name: String,
     /// Print as JSON.
     #[arg(long)]
@@ -126,7 +127,7 @@ pub struct Describe {
 pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let Upload { file, name, compatibility, signature, json } = options;
     let bytes = read_file(file)?;
-    // The nodes check the component too. This check answers before megabytes are sent.
+    // The nodes also check the component, but checking here fails before megabytes are sent.
     let manifest = check(&bytes)
         .map_err(|error| Failure::Refused { message: format!("{}: {error}", file.display()) })?;
     warn(&bytes, &manifest);
@@ -138,15 +139,15 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     bar.end();
     let hash = hash?;
     let text = format!("{name} is now {} ({size} bytes)", sha256(hash));
-    tell(*json, &text, &json!({ "name": name, "component": hash.to_string(), "bytes": size }))
+    emit(*json, &text, &json!({ "name": name, "component": hash.to_string(), "bytes": size }))
 }
 
-/// Returns a hash in the form that every command reads.
+/// Formats a hash in the syntax that every command accepts.
 fn sha256(hash: ComponentHash) -> String {
     ComponentRef::Hash(hash).to_string()
 }
 
-/// Returns the beginning of a hash in the same form, for a list.
+/// Formats an abbreviated hash for listings.
 fn short(hash: ComponentHash) -> String {
     sha256(hash)[.."sha256:".len() + 16].into()
 }
@@ -177,7 +178,7 @@ pub async fn list(client: &Client, options: &Functions) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Shows the history of a name.
+/// Shows an alias's history.
 pub async fn history(client: &Client, options: &History) -> Result<(), Failure> {
     let alias = names::history(client, &options.name).await?;
     let history = &alias.history;
@@ -199,7 +200,7 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Points a name to a component.
+/// Points an alias to a component.
 pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let Alias { name, component, compatibility, signature, json } = options;
     let hash = names::hash_of(client, component).await?;
@@ -211,10 +212,10 @@ pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
         None => client.point(name, hash).await?,
     }
     let text = format!("{name} is now {}", sha256(hash));
-    tell(*json, &text, &json!({ "name": name, "component": hash.to_string() }))
+    emit(*json, &text, &json!({ "name": name, "component": hash.to_string() }))
 }
 
-/// Points a name to an earlier component of its history.
+/// Points an alias to an earlier component in its history.
 pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure> {
     let Rollback { name, to, json } = options;
     let alias = names::history(client, name).await?;
@@ -235,10 +236,10 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
     client.point(name, component).await?;
     let text = format!("{name} is now {}, it was {}", sha256(component), sha256(now));
     let (component, before) = (component.to_string(), now.to_string());
-    tell(*json, &text, &json!({ "name": name, "component": component, "before": before }))
+    emit(*json, &text, &json!({ "name": name, "component": component, "before": before }))
 }
 
-/// Begins, ends or shows a canary.
+/// Starts, stops or shows a canary.
 pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
     let Canary { name, to, percent, off, compatibility, signature, json } = options;
     if let Some((to, percent)) = to.as_ref().zip(*percent) {
@@ -269,17 +270,17 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
             (text, Some(json!({ "component": to.to_string(), "percent": percent })))
         }
     };
-    tell(*json, &text, &json!({ "name": name, "component": now.to_string(), "canary": canary }))
+    emit(*json, &text, &json!({ "name": name, "component": now.to_string(), "canary": canary }))
 }
 
-/// Removes a name.
+/// Removes an alias.
 pub async fn remove(client: &Client, options: &Remove) -> Result<(), Failure> {
     let Remove { name, json } = options;
     if !client.remove_name(name).await? {
         let unknown = Failure::NotFound { message: format!("{name}: not found") };
         return Err(names::or_meant(client, name, unknown).await);
     }
-    tell(*json, &format!("{name} is removed"), &json!({ "name": name }))
+    emit(*json, &format!("{name} is removed"), &json!({ "name": name }))
 }
 
 /// Shows the functions of a component.

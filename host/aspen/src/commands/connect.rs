@@ -1,4 +1,4 @@
-//! Connecting to the cluster of `--connect`, and giving up after `--timeout`.
+//! Implements the `--connect` and `--timeout` options.
 
 use std::future::Future;
 use std::path::Path;
@@ -10,13 +10,14 @@ use aspen_core::protocol::ErrorReply;
 use crate::failure::Failure;
 use crate::txn_print::print_ms;
 
-/// The time beyond `--timeout` in which the error of a request still gets through: the error says more.
+/// Grace period after `--timeout`, so that the request's more specific error can be reported.
 const LAST_WORDS: Duration = Duration::from_millis(300);
 
-/// The time between two looks at the ticket while the cluster does not answer.
+/// Interval for rereading the ticket while the cluster is unreachable.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Connects with the ticket that `connect` leads to; a request may take `timeout`, or the client's default.
+/// Connects with the ticket that `connect` leads to; a request may take `timeout`, or the client's
+/// default.
 pub async fn connect(connect: &str, timeout: Option<Duration>) -> Result<Client, Failure> {
     let mut ticket = read_ticket(connect).map_err(|failure| match failure {
         Failure::NotFound { message } => Failure::NotReached {
@@ -35,7 +36,7 @@ pub async fn connect(connect: &str, timeout: Option<Duration>) -> Result<Client,
     }
 }
 
-/// Waits until the ticket is another one: a node that starts with a new address writes it after its start.
+/// Waits for the ticket to change. A node that starts on a new address rewrites it after startup.
 async fn newer_ticket(connect: &str, ticket: &Ticket) -> Ticket {
     loop {
         tokio_real::time::sleep(LOOK_EVERY).await;
@@ -52,10 +53,10 @@ pub fn limits(timeout: Option<Duration>) -> Options {
     Options { limit, attempt: limit.min(Options::default().attempt) }
 }
 
-/// The time for which one look of a command that looks again and again waits: what it shows must not be old.
+/// Timeout for one poll of a repeating command, which keeps its output fresh.
 const LOOK_WAIT: Duration = Duration::from_secs(5);
 
-/// Looks once, for a command that looks again and again.
+/// Runs one poll of a repeating command.
 pub async fn one_look<T>(look: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let looked = tokio_real::time::timeout(LOOK_WAIT, look).await;
     looked.unwrap_or_else(|_| {
@@ -64,7 +65,7 @@ pub async fn one_look<T>(look: impl Future<Output = Result<T, Failure>>) -> Resu
     })
 }
 
-/// Runs a command to its end, or for as long as `--timeout` says.
+/// Runs a command until it completes or `--timeout` elapses.
 pub async fn within(
     timeout: Option<Duration>,
     command: impl Future<Output = Result<(), Failure>>,
@@ -78,7 +79,7 @@ pub async fn within(
     })
 }
 
-/// Finds a ticket: text, file, or folder with a file `ticket`.
+/// Finds a ticket: text, file, or directory with a file `ticket`.
 pub fn read_ticket(connect: &str) -> Result<Ticket, Failure> {
     let text = match connect.starts_with("aspen1") {
         true => connect.to_string(),
@@ -102,8 +103,8 @@ pub fn read_secret(file: &Path) -> Result<Secret, Failure> {
     aspen_node::secret_file(file).map_err(|error| Failure::Refused { message: error.to_string() })
 }
 
-/// Returns the answers of nodes. Fails if one says that this client is over its budget, and if none answers and one says that
-/// this client lacks a permission: neither node is silent.
+/// Returns the nodes' responses. Fails if any node reports that this client is over budget, or if
+/// none succeeds and one denies permission, since those nodes are not unreachable.
 pub fn answers<T>(mut asked: Answers<T>) -> Result<Answers<T>, Failure> {
     let is_silent = asked.iter().all(|(_, answer)| answer.is_err());
     let is_refusal = |error: &RequestError| match error {
@@ -117,5 +118,5 @@ pub fn answers<T>(mut asked: Answers<T>) -> Result<Answers<T>, Failure> {
     Ok(asked)
 }
 
-/// The answer of each node, by its address.
+/// Each node's address and response.
 pub type Answers<T> = Vec<(PeerAddr, Result<T, RequestError>)>;

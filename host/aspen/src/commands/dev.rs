@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use aspen_node::Timing;
 use clap::Args;
 
-use crate::commands::full_disk::{room_again, start_again};
+use crate::commands::full_disk::{space_reclaimed, start_again};
 use crate::commands::serving::{compile_apart, keep_files_private, ready, refused, stop_signal};
 use crate::dev::DevCluster;
 use crate::failure::Failure;
@@ -13,16 +13,16 @@ use crate::failure::Failure;
 /// `aspen dev`
 #[derive(Debug, Args)]
 pub struct Dev {
-    /// The cluster's folder; made if it does not exist.
+    /// The cluster's directory; created if it does not exist.
     #[arg(default_value = ".aspen")]
     pub dir: PathBuf,
-    /// Nodes of a new cluster (1 to 7) [default: 1]
+    /// Number of nodes in a new cluster (1 to 7) [default: 1]
     #[arg(long)]
     pub nodes: Option<u16>,
     /// Shards of a new cluster (1 to 256) [default: 8]
     #[arg(long)]
     pub shards: Option<u16>,
-    /// Replicas of each shard of a new cluster (1, 3 or 5), as far as there are nodes [default: 3]
+    /// Replicas per shard in a new cluster (1, 3 or 5), limited by the node count [default: 3]
     #[arg(long)]
     pub replicas: Option<u8>,
 }
@@ -43,7 +43,7 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
     loop {
         let is_over = tokio_real::select! {
             () = &mut stopped => true,
-            () = room_again(cluster.servers()) => false,
+            () = space_reclaimed(cluster.servers()) => false,
         };
         cluster.stop().await;
         if is_over {

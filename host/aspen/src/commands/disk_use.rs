@@ -1,11 +1,12 @@
-//! The room that the nodes take on their disks, as a part of `aspen status`.
+//! The disk usage section of `aspen status`.
 //!
 //! ```text
 //! disk         log   of at most     file     states     files  snapshots
 //! n1         12 MB      1073 MB    34 MB     410 kB     520 kB     300 kB
 //! ```
 //!
-//! Left of `file` and `files` is what the entries and rows take; the rest of a file is room for later ones.
+//! The columns to the left of `file` and `files` show the space used by entries and rows; the rest
+//! of each file is free for reuse.
 
 use aspen_client::{Client, NodeId, PeerAddr};
 use aspen_core::protocol::DiskUse;
@@ -15,14 +16,14 @@ use crate::commands::connect::answers;
 use crate::failure::Failure;
 use crate::print::{say, size};
 
-/// Prints a line for each node that answers; `name` knows the nodes.
+/// Prints a line for each reachable node; `name` identifies the nodes.
 pub async fn print(
     client: &Client,
     name: impl Fn(&PeerAddr) -> Option<NodeId>,
 ) -> Result<(), Failure> {
     say("\ndisk          log  of at most       file     states      files  snapshots")?;
     for (node, disk) in client.disk_use().await {
-        // The status names the nodes that do not answer.
+        // The status output already lists unreachable nodes.
         let (Some(node), Ok(disk)) = (name(&node), disk) else { continue };
         let DiskUse { log, log_max, log_file, states, state_files, snapshots } = disk;
         say(&format!(

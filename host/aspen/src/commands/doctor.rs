@@ -1,4 +1,4 @@
-//! `aspen doctor`: the check of a stopped node's folder. Without a folder it is that of a cluster: `checkup.rs`.
+//! `aspen doctor`: checks a stopped node's directory. For the cluster check, see `checkup.rs`.
 //!
 //! ```text
 //! shard        log entries      state   snapshot
@@ -8,22 +8,23 @@
 use std::path::{Path, PathBuf};
 
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_node::{FolderError, NodeError, ReplicaReport, examine_folder};
+use aspen_node::{DirectoryError, NodeError, ReplicaReport, examine_directory};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::open_files::too_few;
 use crate::commands::values::now;
 use crate::failure::Failure;
-use crate::print::{say, size, tell, time};
+use crate::print::{emit, say, size, time};
 
 /// `aspen doctor`
 #[derive(Debug, Args)]
 pub struct Doctor {
-    /// The folder of a node that does not run [default: the cluster that runs, with all its nodes]
+    /// A stopped node's directory [default: check all nodes of the running cluster]
     pub data: Option<PathBuf>,
-    /// Also check this backup: it must be of this cluster, restore, and be less than a day old.
-    #[arg(long, value_name = "FOLDER", conflicts_with = "data")]
+    /// Also check that this backup belongs to the cluster, is restorable and is less than a day
+    /// old.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "data")]
     pub backup: Option<PathBuf>,
     /// The file with the secret key of an encrypted backup.
     #[arg(long, value_name = "FILE", requires = "backup")]
@@ -33,24 +34,27 @@ pub struct Doctor {
     pub json: bool,
 }
 
-/// Room below which a node may soon stop: a snapshot and the latest writes of a small shard.
-const ROOM_MIN: u64 = 256 * 1024 * 1024;
+/// Free disk space below which a node may soon stop: enough for a small shard's snapshot and recent
+/// writes.
+const FREE_MIN: u64 = 256 * 1024 * 1024;
 
-/// Milliseconds that entries may be ahead of a right clock: clients and other nodes add some seconds.
+/// Milliseconds that entries may be ahead of a correct clock; clients and other nodes can add a few
+/// seconds.
 const AHEAD_MAX_MS: u64 = 60_000;
 
-/// Reads the whole folder and prints what its node has, and what is wrong.
+/// Reads the entire directory and prints its contents and any problems.
 pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
     let (mut replicas, mut problems, mut is_begun) = (vec![], vec![], false);
     let mut last_entry: Option<Timestamp> = None;
-    let identity = examine_folder(data, |identity, mut replica| {
+    let identity = examine_directory(data, |identity, mut replica| {
         last_entry = last_entry.max(replica.files.time);
         problems.append(&mut replica.problems);
         if as_json {
             replicas.push(replica_json(&replica));
             return;
         }
-        // Large states take minutes: each line comes when its replica is read. A closed output is no failure.
+        // Large states take minutes, so print each replica as it is read. A closed output is not an
+        // error.
         if !is_begun {
             let (node, shards, address) =
                 (identity.node, identity.shards, identity.address.addr.to_string());
@@ -64,24 +68,26 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
         let _ = say(&replica_line(&replica));
     });
     let identity = identity.await.map_err(|error| refused(&error))?;
-    let room = rustix::fs::statvfs(data).map(|disk| disk.f_bavail * disk.f_frsize);
-    let room = room.map_err(|error| Failure::Refused { message: error.to_string() })?;
-    if room < ROOM_MIN {
-        problems
-            .push(format!("{} are free on the disk: make room before the node starts", size(room)));
+    let space = rustix::fs::statvfs(data).map(|disk| disk.f_bavail * disk.f_frsize);
+    let space = space.map_err(|error| Failure::Refused { message: error.to_string() })?;
+    if space < FREE_MIN {
+        problems.push(format!(
+            "{} are free on the disk: free disk space before the node starts",
+            size(space)
+        ));
     }
     problems.extend(too_few(identity.shards));
     problems.extend(last_entry.and_then(|last| late_clock(last, now())));
     let json = json!({
         "node": identity.node.get(), "cluster": format!("{:032x}", identity.cluster), "shards": identity.shards,
-        "replicas": replicas, "free_bytes": room, "problems": problems,
+        "replicas": replicas, "free_bytes": space, "problems": problems,
         "time_ms": last_entry.map(Timestamp::get),
     });
     let text = match problems.is_empty() {
-        true => format!("{} free on the disk; all is well", size(room)),
-        false => format!("{} free on the disk", size(room)),
+        true => format!("{} free on the disk; all is well", size(space)),
+        false => format!("{} free on the disk", size(space)),
     };
-    tell(as_json, &text, &json)?;
+    emit(as_json, &text, &json)?;
     match problems.is_empty() {
         true => Ok(()),
         false if as_json => Err(Failure::Refused { message: String::new() }),
@@ -89,11 +95,12 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
     }
 }
 
-/// Returns a line if the machine's clock is behind the last entry. A clock that is ahead looks like a long stop.
+/// Reports a clock that is behind the last entry. A fast clock is indistinguishable from a long
+/// downtime.
 fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
     let line = format!(
-        "the clock says {}, but the last entry is of {}: set the clock, for instance by NTP, before the node starts; if \
-         the clock is right, schedules run early until it has caught up",
+        "the clock says {}, but the last entry is of {}: set the clock, for instance by NTP, \
+         before the node starts; if the clock is right, schedules run early until it has caught up",
         time(now),
         time(last_entry)
     );
@@ -103,12 +110,12 @@ fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
 fn refused(error: &NodeError) -> Failure {
     let message = aspen_client::text_of(error);
     match error {
-        NodeError::Folder { source: FolderError::InUse { path } } => {
+        NodeError::Directory { source: DirectoryError::InUse { path } } => {
             let remedy =
                 format!("of a node that runs, ask `aspen --connect {} status`", path.display());
             Failure::Refused { message: format!("{message}: {remedy}") }
         }
-        NodeError::Folder { source: FolderError::Empty { path } } => {
+        NodeError::Directory { source: DirectoryError::Empty { path } } => {
             let has_nodes = path.join("node-1").exists();
             let of_dev =
                 format!("{0} has several nodes: name one, such as {0}/node-1", path.display());
@@ -152,9 +159,9 @@ mod tests {
         let last = Timestamp::new(3_600_000);
         assert_eq!(late_clock(last, last.after(86_400_000)), None);
         assert_eq!(late_clock(last, last.before(AHEAD_MAX_MS)), None);
-        let told = late_clock(last, Timestamp::new(0)).unwrap();
+        let reported = late_clock(last, Timestamp::new(0)).unwrap();
         let expect =
             "1970-01-01T00:00:00Z, but the last entry is of 1970-01-01T01:00:00Z: set the clock";
-        assert!(told.contains(expect), "{told}");
+        assert!(reported.contains(expect), "{reported}");
     }
 }

@@ -1,4 +1,4 @@
-//! The reads, writes and log lines of a function that ran without effect, as text and as JSON.
+//! Formats a dry run's reads, writes and log lines as text or JSON.
 
 use aspen_client::{DryRun, WriteOp};
 use aspen_core::key::escape;
@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use crate::failure::Failure;
 use crate::print::{bytes_json, say};
 
-/// Prints them, a line each.
+/// Prints the reads, writes and log lines, one per line.
 pub fn say_did(did: &DryRun) -> Result<(), Failure> {
     let DryRun { reads, more_reads, writes, log } = did;
     for (key, version) in reads {

@@ -16,7 +16,7 @@ use crate::commands::backup_bar::Bar;
 use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::failure::Failure;
 use crate::health::names;
-use crate::print::{exact_time, tell};
+use crate::print::{emit, exact_time};
 
 const HELP: &str = "\
 Stop the nodes that are left, and copy their data directories to one machine. Give all of them:
@@ -27,7 +27,7 @@ Examples:
   aspen backup from-node n1 n2 n3 rescued      the backup, and a report of what may be lost
   aspen restore rescued --data new             the first node of the new cluster";
 
-/// Transactions in doubt that are listed one by one.
+/// Maximum in-doubt transactions listed individually.
 const DOUBTS_LISTED_MAX: usize = 100;
 
 /// `aspen backup from-node`
@@ -38,7 +38,7 @@ pub struct FromNode {
     /// for a copy of each shard besides the backup.
     #[arg(required = true, value_name = "DIRECTORY")]
     pub directories: Vec<PathBuf>,
-    /// Only report how far each node has each shard. All directories are data directories then.
+    /// Only report each node's progress on each shard. All arguments are then data directories.
     #[arg(long)]
     pub dry_run: bool,
     /// Save the other shards even if no directory has a replica of some shard. Its keys are lost.
@@ -51,19 +51,19 @@ pub struct FromNode {
     pub json: bool,
 }
 
-/// Makes the backup, or reports how far each node has each shard.
+/// Creates the backup, or reports each node's progress on each shard.
 pub async fn run(options: &FromNode) -> Result<(), Failure> {
     keep_files_private();
     let (files, _lock) = (!options.dry_run).then(|| claim(options)).transpose()?.unzip();
     let temporary = options.dry_run.then(tempfile::tempdir).transpose();
     let temporary = temporary.map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
     let scratch = match (&files, &temporary) {
-        (Some(files), _) => files.folder().join(Manifest::SCRATCH),
+        (Some(files), _) => files.directory().join(Manifest::SCRATCH),
         (None, temporary) => temporary.iter().map(|it| it.path()).collect(),
     };
     let (done, result) = tokio_real::sync::oneshot::channel();
     let (own, into, within) = (options.clone(), files.clone(), scratch.clone());
-    // The logs may hold calls, and functions need the stack that they have in apply.
+    // The logs may contain calls, which need the same stack size as the apply thread.
     let thread = std::thread::Builder::new().stack_size(aspen_store::APPLY_STACK_BYTES);
     let work = move || drop(done.send(block_on(work(&own, into.as_ref(), &within))));
     thread.spawn(work).map_err(|error| refused_at(&scratch, &error))?;
@@ -71,10 +71,10 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
         made = result => made.unwrap_or_else(|_| Err(interrupted())),
         () = stop_signal() => Err(interrupted()),
     };
-    // The root of a file system stays. The same command discards what is left in it.
+    // A file system root cannot be removed. Rerunning the command discards what is left in it.
     let failed =
-        files.as_ref().filter(|it| made.is_err() && !it.folder().join("lost+found").exists());
-    remove_spool(failed.map_or(&scratch, Files::folder));
+        files.as_ref().filter(|it| made.is_err() && !it.directory().join("lost+found").exists());
+    remove_spool(failed.map_or(&scratch, Files::directory));
     made
 }
 
@@ -153,8 +153,8 @@ async fn save(
     bar.end("saved", options.json, manifest.totals(), hash, &[(time, time)], &differences)?;
     if differences.is_empty() && !options.json {
         eprintln!(
-            "the directories hold a quorum of every shard: no acknowledged write is lost, unless one \
-             of them is an older copy or a replaced node's"
+            "the directories hold a quorum of every shard: no acknowledged write is lost, unless \
+             one of them is an older copy or a replaced node's"
         );
     }
     Ok(())
@@ -207,7 +207,7 @@ async fn survey(data: &[PathBuf], sources: &[RecoverySource], json: bool) -> Res
                 let time = time.map_or("an unknown time".into(), exact_time);
                 format!("term {term}, entry {index}, of {time}")
             });
-            tell(json, &format!("{shard} on {node}: {end}"), &line)?;
+            emit(json, &format!("{shard} on {node}: {end}"), &line)?;
         }
     }
     Ok(())

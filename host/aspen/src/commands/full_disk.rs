@@ -1,28 +1,28 @@
-//! The wait of a node whose disk has failed, until the node can start again.
+//! Waits for a failed disk to recover so that the node can restart.
 //!
-//! Promises that the node stays up meanwhile and tells the reason in `aspen status`. Leaves out
-//! how nodes start (`node.rs`, `dev.rs`).
+//! Guarantees that the node stays up in the meantime and reports the reason in `aspen status`. Out
+//! of scope: node startup (`node.rs`, `dev.rs`).
 
 use std::fs::{File, remove_file};
 use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_store::lacks_room;
+use aspen_store::lacks_space;
 use tokio_real::task::spawn_blocking;
 use tokio_real::time::sleep;
 
 use crate::failure::Failure;
 use crate::server::Server;
 
-/// The interval at which a node looks at its disk.
+/// The interval at which a node checks its disk.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// The room that a start needs, and some batches of the largest entries.
-const ROOM_BYTES: usize = 8 << 20;
+/// Disk space needed for startup plus a few batches of maximum-size entries.
+const FREE_BYTES: usize = 8 << 20;
 
-/// Waits until the disk of one of these nodes has failed, and then until the disk takes data again.
-pub async fn room_again(servers: &[Server]) {
+/// Waits until one of these nodes has a disk failure, then until the disk accepts writes again.
+pub async fn space_reclaimed(servers: &[Server]) {
     let has_failed = |server: &&Server| server.node().disk_failure().is_some();
     let server = loop {
         match servers.iter().find(has_failed) {
@@ -32,33 +32,34 @@ pub async fn room_again(servers: &[Server]) {
     };
     let id = server.node().id();
     eprintln!(
-        "node {id} serves nothing, for its disk has failed; it starts again once there is room"
+        "node {id} serves nothing because its disk has failed; it starts again once there is free \
+         space"
     );
     loop {
-        let probe = server.folder().path().join("room");
-        // A panic is no room either.
-        if spawn_blocking(move || has_room(&probe)).await.unwrap_or(false) {
+        let probe = server.directory().path().join("room");
+        // Treat a panic as a lack of space.
+        if spawn_blocking(move || has_capacity(&probe)).await.unwrap_or(false) {
             return;
         }
         sleep(LOOK_EVERY).await;
     }
 }
 
-/// Starts nodes again, and once more while the start itself finds too little room.
+/// Restarts the nodes, retrying while startup runs out of disk space.
 pub async fn start_again<T>(start: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     loop {
         match start().await {
-            Err(failure) if lacks_room(failure.message()) => sleep(LOOK_EVERY).await,
+            Err(failure) if lacks_space(failure.message()) => sleep(LOOK_EVERY).await,
             started => return started,
         }
     }
 }
 
-/// Returns true if a file of [`ROOM_BYTES`] can be written here; the file goes again.
-fn has_room(probe: &Path) -> bool {
+/// Returns true if a temporary file of [`FREE_BYTES`] can be written here.
+fn has_capacity(probe: &Path) -> bool {
     let write = || {
         let mut file = File::create(probe)?;
-        file.write_all(&vec![0; ROOM_BYTES])?;
+        file.write_all(&vec![0; FREE_BYTES])?;
         file.sync_all()
     };
     let written: std::io::Result<()> = write();

@@ -1,8 +1,8 @@
-//! `aspen import`: writing what `aspen export` has printed.
+//! `aspen import`: loads the output of `aspen export`.
 //!
-//! Promises that lines count in their order, and that all lines before a malformed one are written. A batch of lines is one
-//! transaction on each shard, and is refused as a whole.
-//! Leaves out atomicity in a cluster that serves: `--data` makes a new cluster, whole or not at all.
+//! Guarantees that lines are applied in order and that all lines before a malformed one are
+//! written. Each batch is one transaction per shard, which is accepted or rejected as a whole. Out
+//! of scope: atomic import into a live cluster; `--data` creates a new cluster atomically.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,32 +27,39 @@ use crate::commands::keys::INCOMPLETE_EXPORT;
 use crate::commands::serving::{keep_files_private, refused};
 use crate::failure::Failure;
 use crate::join::init_filled;
-use crate::print::tell;
+use crate::print::emit;
 
 const IMPORT_HELP: &str = "\
 Examples:
-  aspen export > keys.json                                 everything as of one moment, a line for each key
-  aspen import keys.json                                   the same keys and values, here or in another cluster
-  aspen import keys.json --data n1                         a new cluster, which starts only if it has every line
+  aspen export > keys.json                                 everything as of one moment, a line for \
+    each key
+  aspen import keys.json                                   the same keys and values, here or in \
+    another cluster
+  aspen import keys.json --data n1                         a new cluster, which starts only if it \
+    has every line
   echo '{\"key\": \"a\", \"value\": \"1\"}' | aspen import -
-  aspen import table.csv                                   a table with the columns key and value, as of export --csv
+  aspen import table.csv                                   a table with the columns key and value, \
+    as of export --csv
 
-A line has `key` and `value`: text, or bytes as {\"hex\": \"00ff\"}. Other members are left out: versions, revisions and
+A line has `key` and `value`: text, or bytes as {\"hex\": \"00ff\"}. Other members are left out: \
+    versions, revisions and
 leases are new. `aspen backup` keeps them.";
 
 /// `aspen import`
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT_HELP)]
 pub struct Import {
-    /// A file of JSON lines, or a table in CSV if its name ends so; `-` reads JSON lines from standard input.
+    /// A JSON lines file, or CSV if the name ends in .csv; `-` reads JSON lines from standard
+    /// input.
     pub file: PathBuf,
-    /// Leave keys that exist as they are. An import that was interrupted then goes on where it was.
+    /// Skip keys that already exist. Use this to resume an interrupted import.
     #[arg(long)]
     pub if_absent: bool,
-    /// Make a new cluster with its first node in this folder. The node does not start unless the import is complete.
+    /// Create a new cluster with its first node in this directory. The node cannot start unless the
+    /// import completes.
     #[arg(long)]
     pub data: Option<PathBuf>,
-    /// Shards of the new cluster (1 to 256).
+    /// Number of shards in the new cluster (1 to 256).
     #[arg(long, requires = "data", default_value_t = SHARDS_DEFAULT)]
     pub shards: u16,
     /// Print the numbers as JSON.
@@ -60,23 +67,24 @@ pub struct Import {
     pub json: bool,
 }
 
-/// A key and its value, nothing, or the reason why a line makes no sense.
+/// A key and value, `None` for a skipped line, or a parse error.
 type ParsedLine = Result<Option<(Key, Value)>, String>;
 
-/// Lines of a batch. With `--if-absent` a line is two operations.
+/// Lines per batch. With `--if-absent`, each line takes two operations.
 const BATCH_LINES: u64 = TXN_OPS_MAX as u64 / 2;
 
-/// Bytes after which a batch ends. Its last line may have the largest value, and a key may count twice.
+/// Bytes after which a batch ends. Its last line may have the largest value, and a key may count
+/// twice.
 const BATCH_BYTES: usize = (TXN_BYTES_MAX - VALUE_BYTES_MAX) / 4;
 
-/// Writes every line; a line that makes no sense ends the import and is named.
+/// Writes every line. A malformed line stops the import and is reported.
 pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
     let leased = Cell::new(0);
     let done = import(client, entries(&options.file, &leased)?, options).await?;
     report(options, done, leased.get())
 }
 
-/// Makes a new cluster with every line.
+/// Creates a new cluster from the input.
 pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
     keep_files_private();
     let leased = Cell::new(0);
@@ -94,12 +102,12 @@ pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns once the node's disk has failed. A client would go on waiting for another node.
+/// Returns once the node's disk has failed. A client would keep waiting for another node.
 pub async fn disk_fails(node: &ShardedRaftNode) -> Failure {
     loop {
         if let Some(reason) = node.disk_failure() {
             return Failure::Refused {
-                message: format!("{reason}\nmake room, and run the command again"),
+                message: format!("{reason}\nfree disk space, and run the command again"),
             };
         }
         tokio_real::time::sleep(Duration::from_millis(100)).await;
@@ -117,10 +125,10 @@ fn report(options: &Import, (written, existed): (u64, u64), leased: u64) -> Resu
         true => format!("{written} keys written, {existed} existed"),
         false => format!("{written} keys written"),
     };
-    tell(options.json, &text, &json!({ "written": written, "existed": existed }))
+    emit(options.json, &text, &json!({ "written": written, "existed": existed }))
 }
 
-/// Returns the number of keys that were written, and of those that were left as they are.
+/// Returns the number of keys written and the number skipped.
 async fn import(
     client: &Client,
     mut entries: impl Iterator<Item = ParsedLine>,
@@ -130,8 +138,8 @@ async fn import(
     if let Ok(style) = ProgressStyle::with_template("{spinner} {human_pos} {msg}, {per_sec}") {
         bar.set_style(style);
     }
-    let (mut written, mut goes_on) = (0, Ok(true));
-    while let Ok(true) = goes_on {
+    let (mut written, mut continues) = (0, Ok(true));
+    while let Ok(true) = continues {
         let mut shards: BTreeMap<_, BTreeMap<Key, Value>> = BTreeMap::new();
         let read = read_batch(&mut entries, |key, value| {
             bar.inc(1);
@@ -140,7 +148,7 @@ async fn import(
                 of_shard.insert(key, value);
             }
         });
-        goes_on = read.map_err(|reason| Failure::Refused {
+        continues = read.map_err(|reason| Failure::Refused {
             message: format!("{}: {reason}", options.file.display()),
         });
         for done in
@@ -148,13 +156,13 @@ async fn import(
         {
             match done {
                 Ok(keys) => written += keys,
-                Err(error) => goes_on = Err(error.into()),
+                Err(error) => continues = Err(error.into()),
             }
         }
     }
     let lines = bar.position();
     bar.finish_and_clear();
-    goes_on.inspect_err(|_| eprintln!("aspen: {written} keys were written; the error:"))?;
+    continues.inspect_err(|_| eprintln!("aspen: {written} keys were written; the error:"))?;
     Ok((written, if options.if_absent { lines - written } else { 0 }))
 }
 

@@ -1,4 +1,4 @@
-//! The commands about keys: put, get, delete, scan, export.
+//! Key commands: put, get, delete, scan, export.
 
 use std::io::{IsTerminal, Read};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::commands::values::{at, duration, key, prefix};
 use crate::failure::Failure;
-use crate::print::{bytes_json, print_bytes, print_on, record_json, say, tell};
+use crate::print::{bytes_json, emit, print_bytes, print_on, record_json, say};
 
 /// `aspen put`
 #[derive(Debug, Args)]
@@ -22,13 +22,13 @@ pub struct Put {
     /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// The value: the text itself; `-` reads any bytes from standard input.
+    /// The literal value, or `-` to read raw bytes from standard input.
     #[arg(allow_negative_numbers = true)]
     pub value: String,
-    /// Remove the key again after this time: 500ms, 30s, 5m, 2h, 1d.
+    /// Expire the key after this time: 500ms, 30s, 5m, 2h, 1d.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub ttl: Option<Duration>,
-    /// Remove the key together with this lease, such as 7:2: lease 2 of shard 7, where the key must live too.
+    /// Attach the key to a lease on the same shard, such as 7:2 (lease 2 on shard 7).
     #[arg(long, conflicts_with = "ttl")]
     pub lease: Option<LeaseId>,
     /// Print version and revision as JSON.
@@ -48,14 +48,14 @@ pub struct Get {
     /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// Print the bytes of the value alone, as into a pipe or file; a terminal gets a newline after them.
+    /// Print only the raw value, as when piping; on a terminal, a newline is appended.
     #[arg(long, conflicts_with = "json")]
     pub raw: bool,
-    /// Accept an answer of this age (such as 5s): any replica may give it.
-    /// `any` also reads a replica that was restarted and has found no leader since.
+    /// Allow data up to this old (such as 5s), so that any replica can respond. `any` also allows a
+    /// restarted replica that has not yet found a leader.
     #[arg(long, value_name = "TIME", value_parser = max_age)]
     pub stale: Option<Duration>,
-    /// Read the key as it was: 10m (so long ago), 2030-01-31T08:00:00Z, or r42 (after revision 42 of its shard).
+    /// Read as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "MOMENT", conflicts_with = "stale", value_parser = at)]
     pub at: Option<At>,
     /// Print value, version, revisions and lease as JSON.
@@ -69,8 +69,8 @@ pub struct Delete {
     /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key, required_unless_present_any = ["prefix", "all"])]
     pub key: Option<Key>,
-    /// Remove all keys that begin with this, in steps, while others work. After an interruption the same
-    /// command goes on.
+    /// Delete all keys with this prefix in batches, without blocking other clients. Rerun the
+    /// command to resume.
     #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = some_prefix)]
     pub prefix: Option<KeyRange>,
     /// Remove every key.
@@ -93,38 +93,38 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = SCAN_HELP)]
 pub struct Scan {
-    /// Only keys that begin with this, written as a key.
+    /// Include only keys with this prefix, escaped like a key.
     #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: KeyRange,
     /// At most this many entries; 0 means all.
     #[arg(long, default_value_t = 100)]
     pub limit: usize,
-    /// From the last key to the first.
+    /// Scan in reverse key order.
     #[arg(long)]
     pub reverse: bool,
-    /// Leave the values out.
+    /// Omit the values.
     #[arg(long)]
     pub keys_only: bool,
-    /// Accept an answer of this age (such as 5s): any replica may give it.
-    /// `any` also reads a replica that was restarted and has found no leader since.
+    /// Allow data up to this old (such as 5s), so that any replica can respond. `any` also allows a
+    /// restarted replica that has not yet found a leader.
     #[arg(long, value_name = "TIME", value_parser = max_age)]
     pub stale: Option<Duration>,
-    /// Read everything as of one moment, on all shards: pauses writes for some milliseconds.
-    /// Without this flag each page is of a moment of its own.
+    /// Read a consistent snapshot across all shards, pausing writes for a few milliseconds. By
+    /// default, each page is read at a different time.
     #[arg(long, conflicts_with = "stale")]
     pub consistent: bool,
-    /// Read everything as it was at one moment, on all shards: 10m (so long ago), 2030-01-31T08:00:00Z, or r42 (after
-    /// revision 42, for a prefix with a whole {tag}). Nothing waits.
+    /// Read all shards as of a past time without blocking writes: 10m (ago), 2030-01-31T08:00:00Z,
+    /// or r42 (revision 42; the prefix must contain a complete {tag}).
     #[arg(long, value_name = "MOMENT", conflicts_with_all = ["stale", "consistent"], value_parser = at)]
     pub at: Option<At>,
-    /// Continue where an earlier scan ended; the token brings its prefix and direction.
+    /// Resume an earlier scan; the token includes its prefix and direction.
     #[arg(long, conflicts_with_all = ["prefix", "reverse"])]
     pub token: Option<String>,
-    /// Print one JSON object a line, with versions, revisions and lease; `{"next": TOKEN}` at the end if
-    /// more entries follow.
+    /// Print one JSON object per line, with versions, revisions and lease, and a final
+    /// `{"next": TOKEN}` if more entries remain.
     #[arg(long)]
     pub json: bool,
-    /// Print a table in CSV (RFC 4180) whose first line has the names of the columns. Keys and values must be text.
+    /// Print CSV (RFC 4180) with a header row. Keys and values must be text.
     #[arg(long, conflicts_with_all = ["json", "keys_only"])]
     pub csv: bool,
 }
@@ -132,19 +132,20 @@ pub struct Scan {
 /// `aspen export`
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  aspen export order/ > orders.json     `aspen import orders.json` reads the file"
+    after_help = "Example:\n  aspen export order/ > orders.json     `aspen import orders.json` \
+        reads the file"
 )]
 pub struct Export {
-    /// Only keys that begin with this, written as a key.
+    /// Include only keys with this prefix, escaped like a key.
     #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: KeyRange,
-    /// The moment: 10m (so long ago) or 2030-01-31T08:00:00Z [default: now]
+    /// Export as of this time: 10m (ago) or 2030-01-31T08:00:00Z [default: now]
     #[arg(long, value_name = "MOMENT", value_parser = at)]
     pub at: Option<At>,
     /// Print a table in CSV (RFC 4180). Keys and values must be text.
     #[arg(long)]
     pub csv: bool,
-    /// Print JSON lines, as without this flag.
+    /// Print JSON lines (the default).
     #[arg(long, conflicts_with = "csv")]
     pub json: bool,
 }
@@ -158,7 +159,7 @@ pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
     let mut bytes = value.as_bytes().to_vec();
     if value == "-" {
         bytes.clear();
-        // One byte more than a value may have is enough to tell that it is too long.
+        // Reading one byte past the limit is enough to detect an oversized value.
         let most = aspen_core::limits::VALUE_BYTES_MAX as u64 + 1;
         let read = std::io::stdin().take(most).read_to_end(&mut bytes);
         read.map_err(|error| Failure::Usage {
@@ -167,10 +168,10 @@ pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
     }
     let expiry = ttl.map(aspen_client::after).or(lease.map(Expiry::Lease)).unwrap_or_default();
     let written = client.put_expiring(key.as_bytes(), bytes, expiry).await?;
-    tell_written(*json, "", key, &written)
+    report_written(*json, "", key, &written)
 }
 
-fn tell_written(
+fn report_written(
     as_json: bool,
     done: &str,
     key: &Key,
@@ -179,7 +180,7 @@ fn tell_written(
     let (version, revision) = (version.get(), revision.get());
     let text = format!("{done}version {version} at revision {revision}");
     let key = bytes_json(key.as_bytes());
-    tell(as_json, &text, &json!({ "key": key, "version": version, "revision": revision }))
+    emit(as_json, &text, &json!({ "key": key, "version": version, "revision": revision }))
 }
 
 /// Prints a value.
@@ -204,7 +205,7 @@ pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
     print_bytes(&[record.value.as_bytes(), end].concat())
 }
 
-/// Removes a key, or all that begin alike.
+/// Deletes a key or all keys with a prefix.
 pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
     let Delete { key, prefix, all, dry_run, json } = options;
     if let Some(range) = prefix.clone().or_else(|| all.then(KeyRange::all)) {
@@ -218,7 +219,7 @@ pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
     if written.version.get() == 0 {
         return Err(Failure::NotFound { message: format!("{key}: not found") });
     }
-    tell_written(*json, "deleted ", key, &written)
+    report_written(*json, "deleted ", key, &written)
 }
 
 /// The last line of an export that has failed.
@@ -240,10 +241,10 @@ async fn count_range(client: &Client, range: KeyRange, as_json: bool) -> Result<
         }
     }
     let text = format!("{keys} keys would be removed, {}", crate::print::size(bytes));
-    tell(as_json, &text, &json!({ "would_remove": keys, "bytes": bytes }))
+    emit(as_json, &text, &json!({ "would_remove": keys, "bytes": bytes }))
 }
 
-/// Reads a prefix that a script did not leave empty by mistake.
+/// Parses a prefix, rejecting an empty one that a script may have passed by mistake.
 fn some_prefix(text: &str) -> Result<KeyRange, String> {
     match text {
         "" => Err("an empty prefix stands for every key: say --all".into()),
@@ -266,29 +267,33 @@ async fn delete_range(client: &Client, range: KeyRange, as_json: bool) -> Result
     };
     std::mem::forget(unfinished);
     bar.finish_and_clear();
-    tell(as_json, &format!("{removed} keys removed"), &json!({ "removed": removed }))
+    emit(as_json, &format!("{removed} keys removed"), &json!({ "removed": removed }))
 }
 
-/// Tells what a removal has done that an error, a time limit or Ctrl-C ends.
+/// Reports the progress of a deletion interrupted by an error, a timeout or Ctrl-C.
 struct InterruptionNotice<'a>(&'a ProgressBar);
 
 impl Drop for InterruptionNotice<'_> {
     fn drop(&mut self) {
         self.0.finish_and_clear();
-        eprintln!("aspen: {} keys removed so far; the same command goes on", self.0.position());
+        eprintln!(
+            "aspen: {} keys removed so far; run the same command to \
+            resume",
+            self.0.position()
+        );
     }
 }
 
-/// Prints entries while it reads, until the limit, the end of the range, or the end of the output's reader.
+/// Streams entries until the limit is reached, the range ends or the output is closed.
 pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
-    let Scan { limit, reverse, keys_only, consistent: one_moment, at, .. } = *options;
+    let Scan { limit, reverse, keys_only, consistent: snapshot, at, .. } = *options;
     let consistency = options.stale.map_or(Consistency::Linearizable, stale);
-    let scan = ScanOptions { reverse, keys_only, limit, consistency, one_moment, at };
+    let scan = ScanOptions { reverse, keys_only, limit, consistency, snapshot, at };
     let mut scan = match options.token.as_deref().map(read_token).transpose()? {
         Some(token) => client.scan_stream_on(&token, scan).await?,
         None => client.scan_stream(options.prefix.clone(), scan).await?,
     };
-    // The names of the columns come with the first lines: an error before those prints nothing.
+    // Print the header with the first rows, so that an earlier error produces no output.
     let mut names = options.csv.then(|| table_line(&COLUMNS.map(String::from)));
     while let Some(items) = scan.next_page().await? {
         let lines = items.iter().map(|item| line(options, item));
@@ -302,14 +307,14 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     match scan.token() {
         Some(token) if options.json => say(&json!({ "next": token.to_string() }).to_string()),
         Some(token) => {
-            eprintln!("(the first {limit}; --limit 0 shows all, --token goes on: {token})");
+            eprintln!("(the first {limit}; --limit 0 shows all, --token resumes: {token})");
             Ok(())
         }
         None => Ok(()),
     }
 }
 
-/// Prints all records of a range as of one moment.
+/// Prints a consistent snapshot of a range.
 pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
     let (prefix, at, csv) = (options.prefix.clone(), options.at, options.csv);
     let (limit, reverse, keys_only, stale, token) = Default::default();
@@ -352,7 +357,7 @@ fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure>
 
 fn table_row(key: &Key, record: &Record) -> Result<Vec<u8>, Failure> {
     let text = |bytes: &[u8]| {
-        let message = format!("the key {key} or its value is no text: use --json");
+        let message = format!("the key {key} or its value is not text: use --json");
         String::from_utf8(bytes.to_vec()).map_err(|_| Failure::Refused { message })
     };
     let Record { value, version, create_revision, mod_revision, lease } = record;
@@ -366,7 +371,7 @@ fn table_row(key: &Key, record: &Record) -> Result<Vec<u8>, Failure> {
 
 fn table_line(cells: &[String; COLUMNS.len()]) -> Vec<u8> {
     let mut line = csv::Writer::from_writer(vec![]);
-    // Memory has room, and all lines have as many cells.
+    // This cannot fail: it writes to memory, and all rows have the same length.
     let _ = line.write_record(cells);
     line.into_inner().unwrap_or_default()
 }

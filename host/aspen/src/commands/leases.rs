@@ -16,21 +16,22 @@ use crate::txn_print::print_ms;
 pub enum Lease {
     /// Grant a lease; prints its name, such as `lease 7:2`: lease 2 of shard 7.
     Grant {
-        /// The time that the lease lives without being kept alive: 500ms, 30s, 5m, 2h, 1d.
+        /// How long the lease lasts without a keepalive: 500ms, 30s, 5m, 2h, 1d.
         #[arg(value_parser = duration)]
         ttl: Duration,
-        /// A key, existing or not, of the shard for the lease: keys with the same {tag} can have the lease.
+        /// A key that selects the lease's shard; it need not exist. Keys with the same {tag} can
+        /// use the lease.
         #[arg(long, allow_negative_numbers = true, value_parser = key)]
         key: Key,
         /// Print as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Let a lease run its whole time again.
+    /// Renew a lease for its full TTL.
     Keepalive(NamedLease),
-    /// End a lease and remove its keys.
+    /// Revoke a lease and delete its keys.
     Revoke(NamedLease),
-    /// Show the time left of a lease, and its keys.
+    /// Show a lease's remaining time and keys.
     Show(NamedLease),
 }
 
@@ -83,14 +84,14 @@ async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
         })
         .to_string());
     }
-    // Milliseconds matter to nobody who has ten seconds yet.
+    // Omit milliseconds if at least ten seconds remain.
     let unit_ms = if info.left_ms >= 10_000 { 1_000 } else { 1 };
     let (ttl, left) = (print_ms(info.ttl_ms), print_ms(info.left_ms / unit_ms * unit_ms));
     say(&format!("lease {}: {left} of {ttl} left, {} keys", info.lease, info.keys.len()))?;
     info.keys.iter().try_for_each(|key| say(&key.to_string()))
 }
 
-/// Returns the lease with its shard, which the lease names.
+/// Returns the lease and the shard encoded in its ID.
 fn find(NamedLease { lease: id, .. }: &NamedLease) -> Result<aspen_client::Lease, Failure> {
     let nameless = || format!("lease {id} belongs to a time to live: write its key again instead");
     let shard = id.shard().ok_or_else(|| Failure::Usage { message: nameless() })?;

@@ -1,4 +1,4 @@
-//! `aspen logs` and `aspen stats`: the log lines of calls, and figures of each function.
+//! `aspen logs` and `aspen stats`: call logs and per-function statistics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +17,15 @@ use crate::print::{print_on, say, time as print_time};
 /// `aspen logs`
 #[derive(Debug, Args)]
 pub struct Logs {
-    /// Only calls by this name, or of the component with this hash: sha256: and the hash or its beginning.
+    /// Show only calls to this component: an alias, or sha256: followed by a hash or hash prefix.
     pub name: Option<String>,
     /// Continue with new calls, until Ctrl-C.
     #[arg(short, long)]
     pub follow: bool,
-    /// At most this many calls of those kept, the last ones.
+    /// Show at most this many recent calls.
     #[arg(long, default_value_t = 100)]
     pub calls: usize,
-    /// Print one JSON object a call.
+    /// Print one JSON object per call.
     #[arg(long)]
     pub json: bool,
 }
@@ -33,15 +33,14 @@ pub struct Logs {
 /// `aspen stats`
 #[derive(Debug, Args)]
 pub struct Stats {
-    /// Only of this component: its name, or sha256: and its hash or the beginning of the hash.
+    /// Show only this component: an alias, or sha256: followed by a hash or hash prefix.
     pub name: Option<String>,
     /// Print as JSON.
     #[arg(long)]
     pub json: bool,
 }
 
-/// Interval of the questions of `--follow`: short enough for a person who watches, and no load for the
-/// nodes.
+/// Polling interval for `--follow`: responsive for users, with negligible load on the nodes.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 
 /// Prints log lines.
@@ -55,7 +54,7 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
     };
     loop {
         let notes = client.logs(named.as_deref(), &mut position).await?;
-        // A name may have notes and be gone already. Without notes the name must exist.
+        // A removed alias may still have log records. If there are none, the alias must exist.
         if let (Some(name), true, true) = (name, notes.is_empty(), most == *calls) {
             names::hash_of(client, name).await?;
         }
@@ -99,7 +98,7 @@ fn note_json(note: &CallNote) -> Json {
     })
 }
 
-/// Prints the figures of each function.
+/// Prints statistics for each function.
 pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure> {
     let all = client.statistics().await?;
     let of = match &options.name {
@@ -136,7 +135,7 @@ pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure>
     wanted.into_iter().try_for_each(|one| say(&row(one, names_of(one))))
 }
 
-/// Returns the row of a function. Calls by all names of its component are in it.
+/// Returns a function's row, which covers calls through all of its component's aliases.
 fn row(of: &FunctionStatistics, names: &[Name]) -> String {
     let names: Vec<&str> = names.iter().map(Name::as_str).collect();
     let name = if names.is_empty() { "-".into() } else { names.join(", ") };
@@ -158,7 +157,7 @@ fn row(of: &FunctionStatistics, names: &[Name]) -> String {
         let has_key = matches!(
             fault,
             GuestFault::WrongShard { .. }
-                | GuestFault::OutOfReach { .. }
+                | GuestFault::OutOfScope { .. }
                 | GuestFault::RangeSpansShards { .. }
                 | GuestFault::OtherTag { .. }
         );

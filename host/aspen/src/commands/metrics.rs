@@ -5,26 +5,27 @@ use std::time::Duration;
 
 use aspen_client::Client;
 use aspen_node::ShardedRaftNode;
-use aspen_store::folder_of;
+use aspen_store::directory_of;
 use clap::Args;
 
 use crate::commands::connect::answers;
 use crate::failure::Failure;
-use crate::metrics::{Form, replace_file, text_of};
+use crate::metrics::{Format, replace_file, text_of};
 use crate::print::print_bytes;
 
-/// The interval at which a node replaces its file: monitors look every 15 seconds or less often.
+/// How often a node rewrites its file. Monitoring systems scrape at most every 15 seconds.
 const FILE_EVERY: Duration = Duration::from_secs(10);
 
 /// `aspen metrics`
 #[derive(Debug, Args)]
 pub struct Metrics {
-    /// Print OpenMetrics 1.0 instead of the text format 0.0.4, which `promtool` and the textfile collector read.
+    /// Print OpenMetrics 1.0 instead of the text format 0.0.4, which `promtool` and the textfile
+    /// collector read.
     #[arg(long)]
     pub openmetrics: bool,
 }
 
-/// Prints the figures of all nodes that answer.
+/// Prints metrics from all reachable nodes.
 pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
     let mut nodes = vec![];
     for (node, metrics) in answers(client.metrics().await)? {
@@ -33,14 +34,15 @@ pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
             Err(error) => eprintln!("aspen: warning: {} does not answer: {error}", node.addr),
         }
     }
-    let form = if options.openmetrics { Form::OpenMetrics } else { Form::Text };
-    let text = text_of(nodes, form);
+    let format = if options.openmetrics { Format::OpenMetrics } else { Format::Text };
+    let text = text_of(nodes, format);
     let text =
-        text.map_err(|_| Failure::Refused { message: "the figures cannot be printed".into() })?;
+        text.map_err(|_| Failure::Refused { message: "the metrics cannot be printed".into() })?;
     print_bytes(text.as_bytes())
 }
 
-/// Fails if the metrics file has something else in it, or no folder: the node would go on without anybody's notice.
+/// Fails if the metrics file has unrelated content or its directory is missing, which would
+/// otherwise go unnoticed.
 pub fn must_be_free(file: &Path) -> Result<(), Failure> {
     let refused = |reason: &str| {
         let message = format!("the metrics file {}: {reason}", file.display());
@@ -50,16 +52,16 @@ pub fn must_be_free(file: &Path) -> Result<(), Failure> {
         Ok(text) if text.is_empty() || text.starts_with(b"# ") => Ok(()),
         Ok(_) => refused("it has something else in it: name another file"),
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => refused(&error.to_string()),
-        Err(_) if folder_of(file).is_dir() => Ok(()),
-        Err(_) => refused("its folder does not exist"),
+        Err(_) if directory_of(file).is_dir() => Ok(()),
+        Err(_) => refused("its directory does not exist"),
     }
 }
 
-/// Keeps the figures of a node in a file until the future is dropped.
+/// Keeps a node's metrics file up to date until the future is dropped.
 pub async fn keep_file(node: &ShardedRaftNode, path: &Path) {
     let _removed = RemovedAtEnd(path);
     loop {
-        let text = text_of(vec![node.metrics()], Form::Text);
+        let text = text_of(vec![node.metrics()], Format::Text);
         let written =
             text.map_err(std::io::Error::other).and_then(|text| replace_file(path, &text));
         if let Err(error) = written {
@@ -69,7 +71,7 @@ pub async fn keep_file(node: &ShardedRaftNode, path: &Path) {
     }
 }
 
-/// The collector would show the figures of a node that is gone for ever.
+/// Otherwise the collector would report a stopped node's metrics forever.
 struct RemovedAtEnd<'a>(&'a Path);
 
 impl Drop for RemovedAtEnd<'_> {

@@ -1,7 +1,7 @@
-//! Names that users write: of components, functions and schedules.
+//! Resolves user-supplied component, function and schedule names.
 //!
-//! Promises that a name which does not exist fails with the name that was meant, or with those that
-//! exist; and that the beginning of a hash is enough wherever a component is named.
+//! Guarantees that the error for an unknown name suggests a close match or lists existing names,
+//! and that a hash prefix is accepted wherever a component is expected.
 
 use aspen_client::{
     Alias, Client, ComponentHash, ComponentRef, Manifest, Permission, RequestError,
@@ -12,14 +12,14 @@ use aspen_core::protocol::ErrorReply;
 
 use crate::failure::Failure;
 
-/// Most names that an error lists.
+/// Maximum number of names listed in an error.
 const LISTED_MAX: usize = 8;
 
-/// The likeness from which a name is proposed: 1 is the same name. The command line proposes options by the
-/// same measure.
+/// Minimum similarity for a suggestion, where 1 is identical. Option suggestions use the same
+/// measure.
 const LIKENESS_MIN: f64 = 0.7;
 
-/// Fewest digits that name a component: an empty variable of a script names none.
+/// Minimum hash prefix length, so that an empty script variable matches no component.
 const DIGITS_MIN: usize = 4;
 
 /// Returns true if a hash begins with these digits.
@@ -27,7 +27,7 @@ pub fn begins(hash: ComponentHash, digits: &str) -> bool {
     digits.len() >= DIGITS_MIN && hash.to_string().starts_with(digits)
 }
 
-/// Returns the component that a text means: a name, or `sha256:` and a hash or its beginning.
+/// Resolves a component from an alias, or from `sha256:` followed by a hash or hash prefix.
 pub async fn component(client: &Client, text: &str) -> Result<ComponentRef, Failure> {
     if let Ok(hash) = text.parse() {
         return Ok(ComponentRef::Hash(hash));
@@ -39,7 +39,7 @@ pub async fn component(client: &Client, text: &str) -> Result<ComponentRef, Fail
     }
 }
 
-/// Returns the component whose hash begins like this, of all that names point to or pointed to.
+/// Finds a component by hash prefix among all current and past alias targets.
 async fn by_start(client: &Client, start: &str) -> Result<ComponentHash, Failure> {
     let mut found = std::collections::BTreeSet::new();
     for info in client.components().await? {
@@ -63,7 +63,7 @@ async fn by_start(client: &Client, start: &str) -> Result<ComponentHash, Failure
     }
 }
 
-/// Returns the hash of the component that a text means.
+/// Resolves `text` to a component hash.
 pub async fn hash_of(client: &Client, text: &str) -> Result<ComponentHash, Failure> {
     match component(client, text).await? {
         ComponentRef::Hash(hash) => Ok(hash),
@@ -71,7 +71,7 @@ pub async fn hash_of(client: &Client, text: &str) -> Result<ComponentHash, Failu
     }
 }
 
-/// Returns the components that a name points to and pointed to.
+/// Returns an alias's current and previous components.
 pub async fn history(client: &Client, name: &str) -> Result<Alias, Failure> {
     match client.history(name).await {
         Ok(alias) => Ok(alias),
@@ -79,7 +79,7 @@ pub async fn history(client: &Client, name: &str) -> Result<Alias, Failure> {
     }
 }
 
-/// Returns the functions of the component that a text means.
+/// Returns the functions of the component that `text` refers to.
 pub async fn describe(client: &Client, text: &str) -> Result<Manifest, Failure> {
     let component = component(client, text).await?.to_string();
     match client.describe(&component).await {
@@ -88,7 +88,7 @@ pub async fn describe(client: &Client, text: &str) -> Result<Manifest, Failure> 
     }
 }
 
-/// Does as [`describe`] for a call: a refusal names the permission for the function alone.
+/// Like [`describe`], but a denial names only the permission needed to call the function.
 pub async fn describe_to_call(
     client: &Client,
     mode: RunMode,
@@ -108,7 +108,7 @@ pub async fn describe_to_call(
     }
 }
 
-/// Adds to the error for an unknown component the one that was meant.
+/// Adds a suggestion to an unknown-component error.
 pub async fn or_meant(client: &Client, name: &str, failure: Failure) -> Failure {
     let Failure::NotFound { message } = failure else { return failure };
     let Ok(known) = client.components().await else { return Failure::NotFound { message } };
@@ -116,7 +116,7 @@ pub async fn or_meant(client: &Client, name: &str, failure: Failure) -> Failure 
     Failure::NotFound { message: message + &meant }
 }
 
-/// Returns the known name that is most like this one, or some of those that exist, for the end of an error.
+/// Returns an error suffix that suggests the closest known name or lists some existing ones.
 pub fn meant<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {
     let likeness = |known: &&str| strsim::jaro(name, known);
     let best = known.clone().max_by(|one, other| likeness(one).total_cmp(&likeness(other)));

@@ -1,29 +1,29 @@
-//! The number of files that a process may have open: many systems begin with 1,024, which 140 shards need.
+//! The open file limit. Many systems default to 1,024, which 140 shards exhaust.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Files of a replica: three connections to its state with two files each, one that they share, and a snapshot. Measured with 256
-/// shards: 1,818 in all.
+/// Open files per replica: three state connections with two each, one shared file and a snapshot.
+/// The measured total for 256 shards is 1,818.
 const OF_REPLICA: u64 = 8;
 
-/// Files of a node besides its replicas: the log, sockets, threads, uploads.
+/// Open files per node, excluding replicas: the log, sockets, threads and uploads.
 const OF_NODE: u64 = 100;
 
 /// Lets this process open as many files as the system allows.
 pub fn allow_all() {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    // A system that refuses keeps the limit that it had: the node may do with fewer.
+    // On failure the old limit remains, which may still be enough.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// Returns a sentence if a node with so many shards may need more open files than the system allows.
+/// Returns a warning if a node with `shards` shards may exceed the open file limit.
 pub fn too_few(shards: u16) -> Option<String> {
     let need = OF_NODE + OF_REPLICA * (u64::from(shards) + 1);
     let allowed = getrlimit(Resource::Nofile).maximum?;
     (allowed < need).then(|| {
         format!(
-            "a node with {shards} shards may have {need} files open, and the system allows {allowed}: raise \
-             `ulimit -Hn`, or LimitNOFILE of its systemd unit"
+            "a node with {shards} shards may have {need} files open, and the system allows \
+             {allowed}: raise `ulimit -Hn`, or LimitNOFILE of its systemd unit"
         )
     })
 }

@@ -9,10 +9,11 @@ use serde_json::json;
 
 use crate::commands::values::{Limit, bytes, limit};
 use crate::failure::Failure;
-use crate::print::{say, size, tell};
+use crate::print::{emit, say, size};
 
 const QUOTA_HELP: &str = "\
-A write above a quota is refused, whoever makes it; a write that frees room always passes. Keys with a tag, `{acme}/*`,
+A write above a quota is refused, whoever makes it; a write that frees space always passes. Keys \
+    with a tag, `{acme}/*`,
 lie on one shard. Other keys lie on all shards, and each shard has an equal share of the limit.
 
 Examples:
@@ -20,20 +21,20 @@ Examples:
   aspen quota                                          all quotas and their use
   aspen quota '{acme}/*' --remove";
 
-/// The time between two looks at a count.
+/// The interval for polling a count.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// `aspen quota`
 #[derive(Debug, Args)]
 #[command(after_help = QUOTA_HELP)]
 pub struct Quota {
-    /// The keys: a beginning and a `*` [default: list all quotas]
+    /// A key prefix followed by `*` [default: list all quotas]
     #[arg(value_parser = prefix)]
     pub prefix: Option<Pattern>,
-    /// The number of keys, or any [default: as before]
+    /// Maximum number of keys, or any [default: unchanged]
     #[arg(long, requires = "prefix", value_name = "NUMBER", value_parser = |text: &str| limit(text, "any", str::parse::<u64>))]
     pub keys: Option<Limit<u64>>,
-    /// The bytes of keys and values: 64MiB, 1GiB, or any [default: as before]
+    /// Maximum size of keys and values: 64MiB, 1GiB, or any [default: unchanged]
     #[arg(long, requires = "prefix", value_name = "BYTES", value_parser = |text: &str| limit(text, "any", bytes))]
     pub size: Option<Limit<u64>>,
     /// Remove the quota.
@@ -71,7 +72,7 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
             return show(&quota, *json);
         }
         client.set_quota(prefix, None).await?;
-        return tell(*json, &format!("{prefix} has no quota"), &json!({ "prefix": prefix }));
+        return emit(*json, &format!("{prefix} has no quota"), &json!({ "prefix": prefix }));
     }
     let before = before.map(|quota| quota.limit).unwrap_or_default();
     let (keys, bytes) = (keys.map_or(before.keys, |it| it.0), size.map_or(before.bytes, |it| it.0));
@@ -79,7 +80,8 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
         (client.router().shards(), client.router().range_shard(&prefix.prefix_range()));
     if home.is_none() && keys.is_some_and(|keys| (1..shards.into()).contains(&keys)) {
         let message = format!(
-            "{prefix} lies on {shards} shards, and some would get no key: allow more, or use a {{tag}}"
+            "{prefix} lies on {shards} shards, and some would get no key: allow more, or use a \
+             {{tag}}"
         );
         return Err(Failure::Usage { message });
     }
@@ -92,14 +94,14 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
             return show(&quota, *json);
         }
         bar.set_message(format!(
-            "{} keys counted; after Ctrl-C the count goes on",
+            "{} keys counted; after Ctrl-C counting continues",
             quota.used.keys
         ));
         tokio_real::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// Prints a quota and its use.
+/// Prints a quota and its usage.
 pub fn show(quota: &QuotaUsage, as_json: bool) -> Result<(), Failure> {
     let QuotaUsage { prefix, limit, used, fullest_percent, is_counted, is_everywhere } = quota;
     let of = |limit: Option<String>| limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
@@ -114,5 +116,5 @@ pub fn show(quota: &QuotaUsage, as_json: bool) -> Result<(), Failure> {
         "prefix": prefix, "limit": limit, "used": used, "fullest_percent": fullest_percent,
         "counted": is_counted, "everywhere": is_everywhere,
     });
-    tell(as_json, &format!("{prefix}  {keys}, {bytes}; {state}"), &json)
+    emit(as_json, &format!("{prefix}  {keys}, {bytes}; {state}"), &json)
 }

@@ -1,7 +1,7 @@
-//! `aspen node --join --replace`: a new node takes the place of another one, which is gone or is to go.
+//! `aspen node --join --replace`: replaces a failed or retiring node with a new one.
 //!
-//! The new node joins first, so that no shard ever has fewer replicas than before. Then the other one is removed, as
-//! `aspen cluster remove-node` does. A start after that finds nothing left to do.
+//! The new node joins first, so no shard's replica count ever drops. The old node is then removed
+//! as by `aspen cluster remove-node`. On later starts, the option has no effect.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::commands::serving::refused;
 use crate::failure::Failure;
 use crate::server::{Server, ServerError};
 
-/// The interval at which the new node looks if the cluster reaches it.
+/// How often the new node checks whether the cluster can reach it.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Fails if the cluster of the ticket has no such node: then nobody joins.
+/// Fails before joining if the ticket's cluster has no such node.
 pub async fn must_be_member(
     ticket: &Ticket,
     node: NodeId,
@@ -36,11 +36,11 @@ pub async fn must_be_member(
     }
 }
 
-/// Removes the node `replaced`, whose place the node of `server` takes. Never ends by itself.
+/// Removes the node `replaced`, which `server` is replacing. Never returns.
 pub async fn take_place(server: &Server, replaced: Option<NodeId>, ticket: Option<&Ticket>) {
     let own = server.node().id();
     if let (Some(node), Some(ticket)) = (replaced.filter(|node| *node != own), ticket) {
-        // No replica comes to a node that the leader does not reach.
+        // Replicas are only placed on nodes that the leader can reach.
         while !server.node().is_led() {
             sleep(LOOK_EVERY).await;
         }
@@ -48,7 +48,8 @@ pub async fn take_place(server: &Server, replaced: Option<NodeId>, ticket: Optio
             Ok(true) => eprintln!("node {node} is no longer a member; node {own} has its place"),
             Ok(false) => {}
             Err(error) => eprintln!(
-                "aspen: node {node} is still a member: {error}; `aspen cluster remove-node {}` tries again",
+                "aspen: node {node} is still a member: {error}; `aspen cluster remove-node {}` \
+                 tries again",
                 node.get()
             ),
         }
@@ -62,7 +63,7 @@ async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::erro
     let is_member = client.cluster().await?.placement.nodes.contains_key(&node);
     if is_member {
         match client.remove_node(node).await {
-            // An earlier start has removed it meanwhile.
+            // An earlier run has already removed it.
             Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => {}
             removed => removed?,
         }

@@ -1,4 +1,4 @@
-//! `aspen replay`: an entry of a stopped node's log, run once more.
+//! `aspen replay`: replays an entry from a stopped node's log.
 
 use std::path::PathBuf;
 
@@ -21,9 +21,9 @@ pub struct Replay {
     /// The shard's number, as `logs` prints it: s3.
     #[arg(value_parser = shard_number)]
     pub shard: u16,
-    /// The entry's index, as `logs` prints it. Requests that came at the same moment share one, and all are shown.
+    /// The entry's index, as printed by `logs`. Batched requests share an index, and all are shown.
     pub index: u64,
-    /// The folder of a node that does not run, or a copy of it; the folder is not changed.
+    /// A stopped node's directory, or a copy of it. The directory is not modified.
     #[arg(long)]
     pub data: PathBuf,
     /// Print as JSON, a line for each request.
@@ -37,7 +37,8 @@ pub fn run(options: &Replay) -> Result<(), Failure> {
     let data = &options.data;
     if !data.join("node.json").exists() {
         let message = format!(
-            "{} is no folder of a node: --data names one, such as .aspen/node-1 of `aspen dev`",
+            "{} is not a directory of a node: --data names one, such as .aspen/node-1 of `aspen \
+             dev`",
             data.display()
         );
         return Err(Failure::NotFound { message });

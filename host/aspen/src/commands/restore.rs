@@ -1,4 +1,5 @@
-//! `aspen restore` and `aspen unpause`: a new cluster of a backup, and the start of its schedules and consumers.
+//! `aspen restore` and `aspen unpause`: create a cluster from a backup, and resume its schedules
+//! and consumers.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
@@ -19,39 +20,43 @@ use crate::commands::serving::{self, compile_apart, keep_files_private};
 use crate::commands::values::past;
 use crate::failure::Failure;
 use crate::join::init_filled;
-use crate::print::{bytes_json, tell};
+use crate::print::{bytes_json, emit};
 
 const UNPAUSE_HELP: &str = "\
-A backup has no change log. So a consumer that was behind at the moment of the backup is never told the changes up to that
-moment. The command prints the keys that these changes wrote, and leaves such a consumer paused. Removed keys leave no trace.
+A backup has no change log. So a consumer that was behind at the moment of the backup never \
+    receives the changes up to that
+moment. The command prints the keys that these changes wrote, and leaves such a consumer paused. \
+    Removed keys leave no trace.
 
 Examples:
-  aspen unpause                            schedules, and consumers that were told every key
-  aspen unpause --skip --json > untold     all consumers; deal with the printed keys yourself";
+  aspen unpause                            schedules, and consumers that missed no changes
+  aspen unpause --skip --json > missed     all consumers; deal with the printed keys yourself";
 
 /// `aspen restore`
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Restore {
-    /// The folder of the backup.
-    pub folder: PathBuf,
-    /// The folder of the new cluster's first node. Others join it with `aspen node --join`.
+    /// The directory of the backup.
+    pub directory: PathBuf,
+    /// The directory of the new cluster's first node. Others join it with `aspen node --join`.
     #[arg(long)]
     pub data: PathBuf,
-    /// The moment, for a backup that was followed: 5m (so long ago) or 2030-01-31T08:00:00Z [default: the latest]
+    /// Restore a continuous backup to this point in time: 5m (ago) or 2030-01-31T08:00:00Z
+    /// [default: the latest]
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub to: Option<u64>,
     /// The file with the secret key of an encrypted backup.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// Shards of the new cluster (1 to 256). With another number than before all keys get new revisions
-    /// [default: as before]
+    /// Number of shards in the new cluster (1 to 256). Changing it gives all keys new revisions
+    /// [default: unchanged]
     #[arg(long)]
     pub shards: Option<u16>,
-    /// Replicas of each shard (1, 3 or 5), as far as there are nodes.
+    /// Replicas per shard (1, 3 or 5), limited by the node count.
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
-    /// Pause the schedules until `aspen unpause`, as a test of a backup should. Consumers are always paused, and so are the schedules of a cluster with an access list.
+    /// Pause schedules until `aspen unpause`; use this when testing a backup. Consumers are always
+    /// paused, as are schedules in a cluster with an access list.
     #[arg(long)]
     pub paused: bool,
     /// Print time, keys and bytes as JSON.
@@ -63,29 +68,33 @@ pub struct Restore {
 #[derive(Debug, Args)]
 #[command(after_help = UNPAUSE_HELP)]
 pub struct Unpause {
-    /// Let consumers go on that were not told every key.
+    /// Resume consumers even if they missed changes.
     #[arg(long)]
     pub skip: bool,
-    /// Print a line of JSON for each schedule, consumer and untold key.
+    /// Print a line of JSON for each schedule, consumer and missed key.
     #[arg(long)]
     pub json: bool,
 }
 
-/// Makes a new cluster of a backup.
+/// Creates a new cluster from a backup.
 pub async fn run(options: &Restore) -> Result<(), Failure> {
     keep_files_private();
     compile_apart();
-    let Restore { folder, data, to, key_file, shards, replicas, paused, json } = options;
-    let files = Files::new(folder, secret_keys(key_file.as_deref())?);
-    let mut moment = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
+    let Restore { directory, data, to, key_file, shards, replicas, paused, json } = options;
+    let files = Files::new(directory, secret_keys(key_file.as_deref())?);
+    let mut restore_point = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
     // Creating the cluster reports an invalid number of shards.
     if let Some(Ok(router)) = shards.map(ShardRouter::new) {
-        moment.place_schedules(router).map_err(refused)?;
+        restore_point.place_schedules(router).map_err(refused)?;
     }
-    let (bar, time, before) = (Bar::new("restored"), moment.time(), moment.shards());
-    let (differences, policy) = (moment.differences().to_vec(), moment.policy().clone());
-    if moment.components() > 0 && !json {
-        eprintln!("components to compile: {}; a large one takes a minute", moment.components());
+    let (bar, time, before) = (Bar::new("restored"), restore_point.time(), restore_point.shards());
+    let (differences, policy) =
+        (restore_point.differences().to_vec(), restore_point.policy().clone());
+    if restore_point.components() > 0 && !json {
+        eprintln!(
+            "components to compile: {}; a large one takes a minute",
+            restore_point.components()
+        );
     }
     // The new cluster cannot know which authors of schedules the old one had revoked.
     let paused = *paused || !policy.roles.is_empty();
@@ -93,7 +102,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         tokio_real::select! {
             biased;
             failure = disk_fails(node) => Err(failure),
-            hash = moment.restore(node, paused, |size| bar.add(size)) => hash.map_err(refused),
+            hash = restore_point.restore(node, paused, |size| bar.add(size)) => hash.map_err(refused),
         }
     };
     let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill)
@@ -139,54 +148,55 @@ fn print_credentials(policy: &Policy) {
     }
 }
 
-/// Lets schedules and consumers go on.
+/// Resumes schedules and consumers.
 pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> {
-    let goes_on = |kind: &str, name: &str| {
-        tell(
+    let continues = |kind: &str, name: &str| {
+        emit(
             options.json,
-            &format!("{kind} {name} goes on"),
+            &format!("{kind} {name} resumed"),
             &json!({ kind: name, "paused": false }),
         )
     };
     let schedules = client.unpause_schedules().await?;
-    schedules.iter().try_for_each(|name| goes_on("schedule", name.as_str()))?;
+    schedules.iter().try_for_each(|name| continues("schedule", name.as_str()))?;
     let (consumers, mut left) = (client.paused_consumers().await?, vec![]);
     if schedules.is_empty() && consumers.is_empty() {
         eprintln!("aspen: nothing is paused");
     }
     for consumer in consumers {
-        if print_untold(client, &consumer, options.json).await? && !options.skip {
+        if print_missed(client, &consumer, options.json).await? && !options.skip {
             left.push(consumer.name);
             continue;
         }
         consumer.unpause(client).await?;
-        goes_on("consumer", &consumer.name)?;
+        continues("consumer", &consumer.name)?;
         eprintln!(
-            "aspen: warning: {} is not told of keys that were removed between its last commit and the backup",
+            "aspen: warning: {} will not be notified of keys that were removed between its last \
+             commit and the backup",
             consumer.name
         );
     }
     let message = format!(
-        "still paused: {}; deal with the untold keys, then run `aspen unpause --skip`",
+        "still paused: {}; deal with the missed keys, then run `aspen unpause --skip`",
         left.join(", ")
     );
     if left.is_empty() { Ok(()) } else { Err(Failure::Refused { message }) }
 }
 
-/// Prints the keys that a consumer was not told. Returns true if there are any.
-async fn print_untold(
+/// Prints the keys whose changes a consumer missed. Returns true if there are any.
+async fn print_missed(
     client: &Client,
     consumer: &PausedConsumer,
     as_json: bool,
 ) -> Result<bool, Failure> {
     let (name, mut printed) = (&consumer.name, Ok(false));
-    let untold = consumer.untold(client, |key| {
+    let missed = consumer.missed(client, |key| {
         if printed.is_ok() {
-            let json = json!({ "consumer": name, "untold": bytes_json(key.as_bytes()) });
+            let json = json!({ "consumer": name, "missed": bytes_json(key.as_bytes()) });
             printed =
-                tell(as_json, &format!("consumer {name} may not know {key}"), &json).map(|()| true);
+                emit(as_json, &format!("consumer {name} may not know {key}"), &json).map(|()| true);
         }
     });
-    untold.await?;
+    missed.await?;
     printed
 }

@@ -1,4 +1,4 @@
-//! `aspen route`: the place of a key.
+//! `aspen route`: shows where a key is stored.
 
 use aspen_client::{Client, Key};
 use aspen_core::key::escape;
@@ -21,7 +21,7 @@ pub struct Route {
     pub json: bool,
 }
 
-/// Asks for the placement map, and one of the shard's replicas for its leader.
+/// Fetches the placement map and asks one of the shard's replicas for its leader.
 pub async fn run(client: &Client, options: &Route) -> Result<(), Failure> {
     let info = client.cluster().await?;
     let router = ShardRouter::new(info.shards);

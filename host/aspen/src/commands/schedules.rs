@@ -1,4 +1,4 @@
-//! `aspen schedule`, `schedules`, `unschedule`: calls that the cluster makes by itself.
+//! `aspen schedule`, `schedules` and `unschedule`: scheduled function calls.
 
 use std::time::Duration;
 
@@ -11,32 +11,31 @@ use crate::commands::calls::parse;
 use crate::commands::names::meant;
 use crate::commands::values::{duration, key, moment};
 use crate::failure::Failure;
-use crate::print::{bytes_json, say, tell, time as print_time, vals};
+use crate::print::{bytes_json, emit, say, time as print_time, vals};
 use crate::txn_print::print_ms;
 
 /// `aspen schedule`
 #[derive(Debug, Args)]
 pub struct Schedule {
-    /// The schedule's name. A schedule of this name on the shard of the key is replaced.
+    /// The schedule's name. Replaces any schedule with this name on the key's shard.
     pub name: String,
-    /// The component's name (looked up at each run), or sha256: and its hash or the beginning of the hash.
+    /// The component's alias (resolved on each run), or sha256: followed by a hash or hash prefix.
     pub component: String,
     /// The name of a function that the component exports.
     pub function: String,
     /// Its arguments, as for `aspen call`.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
-    /// A key of the shard that runs the function: the function sees keys of that shard alone.
+    /// Routing key. The function runs on this key's shard and can access only that shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// Repeat after this time, a second at least: 30s, 5m, 2h, 1d. Without this option the call is made
-    /// once.
+    /// Repeat at this interval (at least 1s): 30s, 5m, 2h, 1d. By default, the call runs once.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub every: Option<Duration>,
-    /// First call after this time [default: the time of --every]
+    /// Delay before the first call [default: the --every interval]
     #[arg(long = "in", value_name = "TIME", value_parser = duration, conflicts_with = "at")]
     pub after: Option<Duration>,
-    /// First call at this moment, such as 2030-01-31T08:00:00Z; at once if the moment has passed.
+    /// Time of the first call, such as 2030-01-31T08:00:00Z; runs immediately if in the past.
     #[arg(long, value_name = "MOMENT", value_parser = moment)]
     pub at: Option<u64>,
     /// Print as JSON.
@@ -57,7 +56,7 @@ pub struct Schedules {
 pub struct Unschedule {
     /// The schedule's name.
     pub name: String,
-    /// A key of its shard; needed only if several shards have a schedule of this name.
+    /// A key on the schedule's shard; required only if the name exists on several shards.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Option<Key>,
     /// Print as JSON.
@@ -65,7 +64,7 @@ pub struct Unschedule {
     pub json: bool,
 }
 
-/// Makes a schedule.
+/// Creates a schedule.
 pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure> {
     let Schedule { name, component, function, args, key, every, after, at, json } = options;
     let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
@@ -83,7 +82,7 @@ pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure
     let again = every.map(|every| format!(", then every {}", print_ms(millis(every))));
     let (at, again) = (print_time(due), again.unwrap_or_default());
     let text = format!("{name} calls {component} {function} at {at}{again}");
-    tell(*json, &text, &json!({ "name": name, "due_ms": due.get() }))
+    emit(*json, &text, &json!({ "name": name, "due_ms": due.get() }))
 }
 
 fn millis(time: Duration) -> u64 {
@@ -122,7 +121,7 @@ fn arguments(encoded: &bytes::Bytes) -> String {
     if encoded.is_empty() { "<hidden>".into() } else { vals(encoded) }
 }
 
-/// Returns the end of a run in a word, and the reason if it failed.
+/// Returns a run's outcome as one word, and the reason if it failed.
 fn ended(last: &LastRun) -> (&'static str, Option<String>) {
     match &last.ended {
         Ok(CallEndKind::Returned) => ("returned", None),
@@ -148,7 +147,7 @@ fn schedule_json(name: &Name, schedule: &aspen_client::Schedule) -> Json {
     })
 }
 
-/// Ends a schedule.
+/// Removes a schedule.
 pub async fn unschedule(client: &Client, options: &Unschedule) -> Result<(), Failure> {
     let Unschedule { name, key, json } = options;
     let not_found =
@@ -171,5 +170,5 @@ pub async fn unschedule(client: &Client, options: &Unschedule) -> Result<(), Fai
     if !client.unschedule(name, key).await? {
         return Err(not_found(" on the shard of --key"));
     }
-    tell(*json, &format!("{name} is not scheduled any more"), &json!({ "name": name }))
+    emit(*json, &format!("{name} is not scheduled any more"), &json!({ "name": name }))
 }

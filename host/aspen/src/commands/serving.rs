@@ -1,5 +1,4 @@
-//! Parts of the commands that run nodes: compiling apart, telling that a node is ready, and waiting for
-//! the end.
+//! Helpers for commands that run nodes: out-of-process compilation, readiness and shutdown.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -10,8 +9,8 @@ use aspen_functions::CompileCheck;
 use crate::failure::Failure;
 use crate::server::{self, ServerError};
 
-/// Lets uploads be compiled in a process of this same program. Linux finds the program also when its file
-/// was replaced.
+/// Compiles uploads in a child process of this binary. On Linux, this works even if the binary has
+/// been replaced.
 pub fn compile_apart() {
     let linux = PathBuf::from("/proc/self/exe");
     let program = if linux.exists() { Ok(linux) } else { std::env::current_exe() };
@@ -21,12 +20,13 @@ pub fn compile_apart() {
     }
 }
 
-/// Lets every file that this process makes be for its owner alone: logs and states hold all data.
+/// Restricts files created by this process to their owner, because logs and states contain all the
+/// data.
 pub fn keep_files_private() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }
 
-/// Makes a failure of a server's error and its causes.
+/// Converts a server error and its causes into a failure.
 pub fn refused(error: ServerError) -> Failure {
     let message = aspen_client::text_of(&error);
     match error {
@@ -38,16 +38,15 @@ pub fn refused(error: ServerError) -> Failure {
     }
 }
 
-/// Says that requests are answered from now on. The program that started the process may wait for this
-/// line.
+/// Announces that the node is serving requests. A parent process may wait for this line.
 pub fn ready(line: &str) {
     let mut out = std::io::stdout().lock();
-    // A closed output is no failure.
+    // A closed output is not an error.
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
-/// Returns the wait for Ctrl-C or a termination signal. From this call on the signals do not end the process
-/// by themselves: a program that reads `ready` may send one at once.
+/// Returns a future that waits for Ctrl-C or a termination signal. Handlers are installed
+/// immediately, because a parent may send a signal as soon as it reads `ready`.
 pub fn stop_signal() -> impl Future<Output = ()> {
     use tokio_real::signal::unix::{SignalKind, signal};
     let [interrupt, terminate] = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
@@ -64,7 +63,7 @@ async fn received(signal: std::io::Result<tokio_real::signal::unix::Signal>) {
         Ok(mut signal) => {
             signal.recv().await;
         }
-        // Without a handler the signal ends the process at once, which loses nothing.
+        // Without a handler, the signal terminates the process immediately, which loses no data.
         Err(_) => std::future::pending().await,
     }
 }

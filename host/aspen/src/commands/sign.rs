@@ -1,7 +1,7 @@
-//! `aspen sign`, and the file of a signature.
+//! `aspen sign` and the signature file format.
 //!
-//! The file is JSON: `name`, and in hex `component` (its SHA-256), `publisher` (the public key) and `signature`. Leaves out
-//! the check, which nodes make.
+//! The file is JSON with `name` and the hex fields `component` (SHA-256), `publisher` (public key)
+//! and `signature`. Out of scope: verification, which the nodes perform.
 
 use std::path::{Path, PathBuf};
 
@@ -14,12 +14,13 @@ use serde_json::json;
 use crate::commands::connect::read_secret;
 use crate::commands::values::{name, read_file};
 use crate::failure::Failure;
-use crate::print::tell;
+use crate::print::emit;
 
 const SIGN_HELP: &str = "\
 Examples:
   aspen access new-key release.key                          the publisher: prints the public key
-  aspen access role release sign:shop                       an administrator: shop demands a signature from now on
+  aspen access role release sign:shop                       an administrator: shop demands a \
+    signature from now on
   aspen access add ci --role release --key PUBLIC_KEY
   aspen sign shop.wasm --name shop --key-file release.key   the publisher: writes shop.wasm.sig
   aspen upload shop.wasm --name shop --signature shop.wasm.sig";
@@ -30,7 +31,7 @@ Examples:
 pub struct Sign {
     /// The component's file.
     pub file: PathBuf,
-    /// The name under which the component may run.
+    /// The alias under which the component may run.
     #[arg(long, value_parser = name)]
     pub name: Name,
     /// The publisher's secret key, from `aspen access new-key`.
@@ -44,10 +45,10 @@ pub struct Sign {
     pub json: bool,
 }
 
-/// The option of commands that give a name a component.
+/// The option shared by commands that point an alias to a component.
 #[derive(Debug, Args)]
 pub struct SignatureOption {
-    /// A signature by `aspen sign`, for a name that demands one. The cluster keeps the signature.
+    /// A signature from `aspen sign`, if the alias requires one. The cluster stores the signature.
     #[arg(long, value_name = "FILE")]
     pub signature: Option<PathBuf>,
 }
@@ -74,10 +75,10 @@ pub fn run(options: &Sign) -> Result<(), Failure> {
     });
     let output = output.clone().unwrap_or_else(|| file.with_added_extension("sig"));
     if std::fs::read(&output).is_ok_and(|old| !old.is_empty() && parse(&old).is_none()) {
-        return Err(refused(&output, "the file exists, and is no signature"));
+        return Err(refused(&output, "the file exists, and is not a signature"));
     }
     std::fs::write(&output, format!("{content}\n")).map_err(|error| refused(&output, error))?;
-    tell(*json, &format!("{}: sha256:{component} may run as {name}", output.display()), &content)
+    emit(*json, &format!("{}: sha256:{component} may run as {name}", output.display()), &content)
 }
 
 impl SignatureOption {

@@ -1,7 +1,7 @@
-//! `aspen status`: the problems, or that all is well; a line for each node, then one for each shard.
+//! `aspen status`: prints any problems, then one line per node and one per shard.
 //!
 //! ```text
-//! n2 (127.0.0.1:4002) does not answer: start it again, or remove it with `aspen cluster remove-node 2`
+//! n2 (127.0.0.1:4002) does not answer: ...
 //!
 //! node   leads  replicas  applied/s       size
 //! n1         3         8        120     1.2 MB
@@ -11,13 +11,13 @@
 //! s0     n1      1            41          0      65 kB        12  0f3a...           n1 n2 n3
 //! ```
 //!
-//! The horizon of the change logs follows, and the room on the disks (`disk_use.rs`).
+//! The change log horizon and disk usage (`disk_use.rs`) follow.
 //!
-//! Guarantees exit code 1 if a check of `health/checks.rs` fails. A shard that has no leader for the moment of an election is
-//! looked at again. A shard's line comes from its leader, or if none leads from the replica that applied
-//! most. Of more than `SHARDS_SHOWN` shards only those without a leader are shown, unless `--shards` asks
-//! for all.
-//! With `--json` every replica of every node is printed, as it sees itself, with the horizon that the shard's leader tells.
+//! Guarantees exit code 1 if a check in `health/checks.rs` fails. A shard that is in an election is
+//! polled again. A shard's line comes from its leader or, if there is none, from its most
+//! up-to-date replica. With more than `SHARDS_SHOWN` shards, only leaderless ones are shown unless
+//! `--shards` is given. `--json` prints every replica's own status, plus the horizon reported by
+//! the shard's leader.
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -42,16 +42,16 @@ use crate::print::{say, size, time};
 /// `aspen status`
 #[derive(Debug, Args)]
 pub struct Status {
-    /// Show every shard in a line of its own, also if they are more than 16.
+    /// List every shard, even if there are more than 16.
     #[arg(long)]
     pub shards: bool,
     /// Print every replica as JSON.
     #[arg(long)]
     pub json: bool,
-    /// Look again every 2 s, or as often as this says, until Ctrl-C.
+    /// Refresh every 2 s, or at the given interval, until Ctrl-C.
     #[arg(long, value_name = "TIME", value_parser = interval, num_args = 0..=1, default_missing_value = "2s")]
     pub watch: Option<Duration>,
-    /// With --json: print the room that each node takes on its disk instead.
+    /// With --json, print each node's disk usage instead.
     #[arg(long, requires = "json")]
     pub disk: bool,
     /// Also write the result of each check to this file, for node_exporter's textfile collector.
@@ -65,7 +65,7 @@ const SHARDS_SHOWN: usize = 16;
 /// The time that leaders have to report the extent of their change logs.
 const HORIZON_WAIT: Duration = Duration::from_secs(4);
 
-/// Prints the status, once or again and again.
+/// Prints the status once or repeatedly.
 pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
     options.metrics_file.as_deref().map(must_be_free).transpose()?;
     let Some(every) = options.watch else { return look(client, options).await };
@@ -85,7 +85,7 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
     }
 }
 
-/// Asks every node, and prints the answers. Fails, with the problems printed, if something is wrong.
+/// Queries every node and prints the responses. Prints any problems and then fails.
 async fn look(client: &Client, options: &Status) -> Result<(), Failure> {
     if options.disk {
         return disk_use::print_json(client).await;
@@ -158,7 +158,8 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     let shown: Vec<ShardId> = shards.keys().copied().filter(is_shown).collect();
     if !shown.is_empty() {
         say(
-            "\nshard  leader  term    applied  applied/s       size      keys  digest            replicas",
+            "\nshard  leader  term    applied  applied/s       size      keys  digest            \
+             replicas",
         )?;
     }
     for shard in &shown {
@@ -173,8 +174,8 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| say(&format!("\n{line}")))
 }
 
-/// Asks the leaders for the extent of their change logs. Returns none if something is wrong, or a leader is gone
-/// meanwhile: the status does not wait for leaders.
+/// Queries the leaders for the extent of their change logs. Returns nothing if there is a problem
+/// or a leader has since failed, because status does not wait for leaders.
 async fn change_logs(
     client: &Client,
     diagnosis: &Diagnosis<'_>,
@@ -186,7 +187,7 @@ async fn change_logs(
     logs
 }
 
-/// Prints the moment since which all shards keep their changes.
+/// Prints the earliest time for which all shards retain changes.
 fn print_horizon(logs: &[(ShardId, ChangeLogStatus)]) -> Result<(), Failure> {
     let pruned = logs.iter().filter(|(_, log)| log.horizon.get() > 0);
     let since = pruned.map(|(_, log)| log.horizon_time).max().map_or("the beginning".into(), time);

@@ -1,9 +1,10 @@
-//! `aspen top`: what the cluster does at this moment, on a whole terminal.
+//! `aspen top`: a live full-screen view of cluster activity.
 //!
-//! `figures` makes tables of two looks at all nodes, `screen` draws them. Here are the looks, the terminal and its keys.
-//! Promises that the terminal is as before when the command ends, also by a signal or a panic.
+//! `summary` builds tables from two samples of all nodes, and `screen` draws them. This file
+//! handles sampling, the terminal and keyboard input. Guarantees that the terminal is restored on
+//! exit, even after a signal or panic.
 
-mod figures;
+mod summary;
 mod screen;
 
 use std::io::IsTerminal;
@@ -18,29 +19,29 @@ use tokio_real::time::{sleep, timeout};
 use tokio_real::{self as tokio};
 
 use crate::commands::connect::{answers, one_look};
-use crate::commands::top::figures::{Figures, Look};
 use crate::commands::top::screen::Screen;
+use crate::commands::top::summary::{Look, Summary};
 use crate::commands::values::interval;
 use crate::failure::Failure;
 
 /// `aspen top`
 #[derive(Debug, Args)]
 pub struct Top {
-    /// Look again this often.
+    /// The refresh interval.
     #[arg(long, value_name = "TIME", value_parser = interval, default_value = "1s")]
     pub every: Duration,
 }
 
-/// The time between the first two looks, which the first rates are of.
+/// The interval between the first two samples, which give the initial rates.
 const FIRST_WAIT: Duration = Duration::from_millis(300);
 
-/// The time that log lines may take: a shard without a leader must not hold the other figures up.
+/// Timeout for fetching log lines, so that a leaderless shard does not delay the other metrics.
 const LOG_WAIT: Duration = Duration::from_secs(1);
 
 /// Calls whose log lines are shown.
 const NOTES_MAX: usize = 200;
 
-/// Shows the cluster until a key ends it.
+/// Displays the cluster until the user quits.
 pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         let message =
@@ -59,7 +60,7 @@ pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
     shown
 }
 
-/// Asks all nodes.
+/// Samples all nodes.
 async fn look(client: &Client) -> Result<Look, Failure> {
     let (info, asked) = (client.cluster().await?, answers(client.metrics().await)?);
     let nodes = asked.into_iter().filter_map(|(_, node)| node.ok()).collect();
@@ -75,7 +76,8 @@ struct CallLog {
 }
 
 impl CallLog {
-    /// Adds the new calls. A client without the permission asks once: each refusal goes into the audit log.
+    /// Fetches new calls. A client without permission tries only once, because each denial is
+    /// audited.
     async fn read_on(&mut self, client: &Client) {
         if self.is_denied {
             return;
@@ -96,7 +98,7 @@ async fn show(
     terminal: &mut ratatui::DefaultTerminal,
 ) -> std::io::Result<()> {
     let (pressed, mut keys) = mpsc::unbounded_channel();
-    // The thread waits for a key that may never come: it ends with the process.
+    // The thread may block on input forever; it exits with the process.
     std::thread::spawn(move || {
         while let Ok(event) = event::read() {
             if pressed.send(event).is_err() {
@@ -104,38 +106,39 @@ async fn show(
             }
         }
     });
-    let (told, mut looks) = mpsc::channel(1);
+    let (reported, mut looks) = mpsc::channel(1);
     let asks = async {
         sleep(FIRST_WAIT).await;
         let mut log = CallLog::default();
         loop {
             let (looked, ()) = tokio::join!(one_look(look(client)), log.read_on(client));
             // The receiver lives as long as this.
-            let _ = told.send(looked.map(|look| Look { notes: log.notes.clone(), ..look })).await;
+            let _ =
+                reported.send(looked.map(|look| Look { notes: log.notes.clone(), ..look })).await;
             sleep(every).await;
         }
     };
     tokio::pin!(asks);
-    let (mut figures, mut screen) = (None::<Figures>, Screen::default());
+    let (mut summary, mut screen) = (None::<Summary>, Screen::default());
     loop {
-        terminal.draw(|frame| screen.draw(frame, figures.as_ref()))?;
+        terminal.draw(|frame| screen.draw(frame, summary.as_ref()))?;
         tokio::select! {
             Some(look) = looks.recv() => match look {
                 Ok(look) => {
-                    figures = Some(Figures::between(&before, &look));
+                    summary = Some(Summary::between(&before, &look));
                     before = look;
                 }
-                // The cluster may come back: its last figures stay.
-                Err(failure) => figures.get_or_insert_default().headline = failure.message().into(),
+                // The cluster may recover, so keep showing its last metrics.
+                Err(failure) => summary.get_or_insert_default().headline = failure.message().into(),
             },
             Some(event) = keys.recv() => match event {
                 Event::Key(key) if key.kind == KeyEventKind::Release => {}
                 Event::Key(key) => match key.code {
                     KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
                     KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return Ok(()),
-                    code => screen.press(code, figures.as_ref()),
+                    code => screen.press(code, summary.as_ref()),
                 },
-                // Another size, for instance: the loop draws.
+                // Other events, such as a resize, only need a redraw.
                 _ => {}
             },
             () = &mut asks => {}

@@ -20,10 +20,10 @@ use crate::txn_text::parse;
 #[derive(Debug, Args)]
 #[command(after_help = TXN_HELP)]
 pub struct Txn {
-    /// The statements, each one argument. Without statements they are read from FILE or standard input.
+    /// The statements, one per argument. If omitted, they are read from FILE or standard input.
     #[arg(value_name = "STATEMENT")]
     pub statements: Vec<String>,
-    /// A file with one statement a line.
+    /// A file with one statement per line.
     #[arg(long, conflicts_with = "statements")]
     pub file: Option<PathBuf>,
     /// Print results or conflicts as one JSON object.
@@ -47,13 +47,14 @@ Statements:
   else                                             operations done if an expectation fails;
                                                    without it that is a conflict (exit code 5)
 An absent key has version, create, mod and lease 0 and no value: both value = X and value != X fail.
-Keys and values with blanks stand in double quotes: \"two words\". A backslash begins an escape, also
+Keys and values with blanks stand in double quotes: \"two words\". A backslash begins an escape, \
+    also
 outside quotes, as `scan` prints keys: \\x00 is a byte, \\\\ a backslash.
 
 Example: buy the last one, if it is still there and nobody changed the price.
   aspen txn 'if stock/42 value = 1' 'read price/42 mod 7' 'set stock/42 0' 'set order/9 42 ttl 1h'";
 
-/// Longest text: every byte of the largest transaction as `\xNN`, and the words around it.
+/// Maximum input size: the largest transaction with every byte as `\xNN`, plus keywords.
 const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 
 /// Commits the transaction, or prints its conflicts.

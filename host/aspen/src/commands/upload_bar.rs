@@ -10,11 +10,11 @@ use crate::print::size as print_size;
 /// The progress of an upload of more than one entry, on standard error if that is a terminal.
 pub struct UploadBar(bool);
 
-/// Characters of a whole bar.
+/// Width of the bar in characters.
 const BAR_WIDTH: u64 = 40;
 
 impl UploadBar {
-    /// Makes the bar for a component of `size` bytes; a small component has none.
+    /// Creates the bar for a component of `size` bytes; it is hidden for small components.
     pub fn new(size: usize) -> UploadBar {
         UploadBar(size > COMPONENT_BYTES_MAX && std::io::stderr().is_terminal())
     }
@@ -34,7 +34,7 @@ impl UploadBar {
 
     fn print(&self, text: &str) {
         if self.0 {
-            // A closed terminal is no failure of the upload.
+            // A closed terminal does not fail the upload.
             let _ = std::io::stderr().write_all(text.as_bytes());
         }
     }

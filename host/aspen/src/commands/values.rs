@@ -1,6 +1,7 @@
-//! Values of arguments as people write them: keys, times, moments, nodes, shards.
+//! Argument parsers for keys, durations, timestamps, nodes and shards.
 //!
-//! Promises that every command reads a key as `aspen scan` prints it, and that all times have one form.
+//! Guarantees that every command accepts keys as `aspen scan` prints them and uses the same time
+//! format.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,24 +14,24 @@ use time::format_description::well_known::Rfc3339;
 use crate::failure::Failure;
 use crate::txn_text::parse_ms;
 
-/// Reads a key. A backslash begins an escape, such as `\x00`; all other text stands for itself.
+/// Parses a key. A backslash starts an escape such as `\x00`; everything else is literal.
 pub fn key(text: &str) -> Result<Key, String> {
     let bytes = unescape(text).map_err(|error| error.to_string())?;
     Key::new(bytes).map_err(|error| error.to_string())
 }
 
-/// Reads the beginning of keys, in the same form; empty for all keys.
+/// Parses a key prefix in the same format. An empty prefix matches all keys.
 pub fn prefix(text: &str) -> Result<KeyRange, String> {
     unescape(text).map(KeyRange::prefix).map_err(|error| error.to_string())
 }
 
-/// Reads a time such as `500ms`, `30s`, `5m`, `2h` or `1d`; a number alone is seconds.
+/// Parses a duration such as `500ms`, `30s`, `5m`, `2h` or `1d`; the default unit is seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let ms = parse_ms(text).ok_or("expected a time such as 500ms, 30s, 5m, 2h or 1d")?;
     Ok(Duration::from_millis(ms))
 }
 
-/// Reads the time after which a command gives up.
+/// Parses a command timeout.
 pub fn timeout(text: &str) -> Result<Duration, String> {
     let timeout = duration(text)?;
     let is_good = (Duration::from_millis(1)..=DAY).contains(&timeout);
@@ -39,14 +40,14 @@ pub fn timeout(text: &str) -> Result<Duration, String> {
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Reads a moment in RFC 3339 as milliseconds since 1970.
+/// Parses an RFC 3339 timestamp into milliseconds since 1970.
 pub fn moment(text: &str) -> Result<u64, String> {
     let parsed = OffsetDateTime::parse(text, &Rfc3339).ok();
     let ms = parsed.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
-    ms.ok_or_else(|| "expected a moment such as 2030-01-31T08:00:00Z".into())
+    ms.ok_or_else(|| "expected a timestamp such as 2030-01-31T08:00:00Z".into())
 }
 
-/// Reads a number of bytes such as `64MiB` or `1GiB`; a number alone is bytes.
+/// Parses a size such as `64MiB` or `1GiB`; the default unit is bytes.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let unit = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(unit);
@@ -61,7 +62,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| "expected a size such as 512KiB, 64MiB or 1GiB".into())
 }
 
-/// Reads a number of bytes a second, at least 64 KiB: fewer would be as good as none.
+/// Parses a rate in bytes per second. The minimum useful rate is 64 KiB.
 pub fn rate(text: &str) -> Result<u64, String> {
     if text == "max" {
         return Ok(u64::MAX);
@@ -73,7 +74,7 @@ pub fn rate(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected 64KiB or more, such as 16MiB, or max".into())
 }
 
-/// Reads the time between two runs of something.
+/// Parses a repeat interval.
 pub fn interval(text: &str) -> Result<Duration, String> {
     let is_enough = |time: &Duration| *time >= Duration::from_millis(100);
     let interval = duration(text).ok().filter(is_enough);
@@ -86,14 +87,14 @@ pub fn now() -> Timestamp {
     Timestamp::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Reads a moment in the past as milliseconds since 1970: `10m`, so long ago, or a moment in RFC 3339.
+/// Parses a past time, either relative (`10m`) or RFC 3339, into milliseconds since 1970.
 pub fn past(text: &str) -> Result<u64, String> {
     let ago = || now().get().checked_sub(parse_ms(text)?);
     let ms = moment(text).ok().or_else(ago);
     ms.ok_or_else(|| "expected 10m (so long ago) or 2030-01-31T08:00:00Z".into())
 }
 
-/// Reads a moment in the past of a key: `r42`, a revision of its shard, or as [`past`] does.
+/// Parses a point in a key's history: a shard revision such as `r42`, or a time as in [`past`].
 pub fn at(text: &str) -> Result<At, String> {
     match text.strip_prefix('r').and_then(|number| number.parse().ok()) {
         Some(revision) => Ok(At::Revision(Revision::new(revision))),
@@ -106,20 +107,20 @@ pub fn at(text: &str) -> Result<At, String> {
 /// Reads the number of a node, written `3` or `n3`.
 pub fn node_number(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('n').unwrap_or(text).parse();
-    number.map_err(|_| format!("{text:?} is no node: write 3 or n3"))
+    number.map_err(|_| format!("{text:?} is not a node: write 3 or n3"))
 }
 
 /// Reads the number of a shard, written `3` or `s3`.
 pub fn shard_number(text: &str) -> Result<u16, String> {
     let number = text.strip_prefix('s').unwrap_or(text).parse();
-    number.map_err(|_| format!("{text:?} is no shard: write 3 or s3"))
+    number.map_err(|_| format!("{text:?} is not a shard: write 3 or s3"))
 }
 
-/// A limit; `None`: there is none.
+/// A limit, or `None` for unlimited.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit<T>(pub Option<T>);
 
-/// Reads a limit, or the word for none.
+/// Parses a limit or the keyword for unlimited.
 pub fn limit<T, E: ToString>(
     text: &str,
     none: &str,

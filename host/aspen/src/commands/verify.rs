@@ -7,8 +7,8 @@
 //! s1         40          7      934 B  77e29f3a6cd0015b  n3 DIFFERS
 //! ```
 //!
-//! A line for each hash that replicas of a shard have. Problems and their remedies follow on standard
-//! error. A difference or a damaged replica counts more than a replica that could not be asked.
+//! Prints one line per distinct hash among a shard's replicas. Problems and remedies follow on
+//! standard error. A mismatch or corruption takes precedence over an unreachable replica.
 
 use aspen_client::{Client, KeyRange, ReplicaVerification, ShardVerification, VerificationError};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
@@ -29,10 +29,11 @@ pub struct Verify {
     /// Verify this shard only [default: all, one after the other]
     #[arg(value_parser = shard_number)]
     pub shard: Option<u16>,
-    /// Print the hash of all records instead, as `backup`, `backup check` and `restore` print it. Reads every record.
+    /// Print the hash of all records instead, as `backup`, `backup check` and `restore` print it.
+    /// Reads every record.
     #[arg(long, conflicts_with = "shard")]
     pub records: bool,
-    /// The moment of the records: 5m (so long ago) or 2030-01-31T08:00:00.250Z [default: now]
+    /// Hash the records as of this time: 5m (ago) or 2030-01-31T08:00:00.250Z [default: now]
     #[arg(long, value_name = "TIME", value_parser = past, requires = "records")]
     pub at: Option<u64>,
     /// Print every replica's hash as JSON.
@@ -69,11 +70,11 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     let mut all = vec![];
     for shard in shards {
         bar.set_message(shard.to_string());
-        let told = client.verify_shard(shard, |progress| {
+        let reported = client.verify_shard(shard, |progress| {
             bar.set_length(progress.of);
             bar.set_position(progress.keys);
         });
-        let verified = told.await?;
+        let verified = reported.await?;
         if !options.json {
             let lines = lines(&verified);
             bar.suspend(|| lines.iter().try_for_each(|line| say(line)))?;
@@ -98,7 +99,7 @@ async fn records(client: &Client, options: &Verify) -> Result<(), Failure> {
     bar.end("read", options.json, bar.done(), Some(hash), &[(time, time)], &[])
 }
 
-/// Returns a failure if a replica differs, is damaged, or could not be asked.
+/// Fails if a replica differs, is corrupt or is unreachable.
 fn judge(all: &[ShardVerification]) -> Result<(), Failure> {
     let mut bad: Vec<String> = all.iter().filter_map(difference).collect();
     let mut unasked = vec![];
@@ -108,7 +109,7 @@ fn judge(all: &[ShardVerification]) -> Result<(), Failure> {
         let line = format!("{} on {} is not verified: {error}", verified.shard, replica.node);
         match error {
             VerificationError::ReplicaFailed { .. } => {
-                bad.push(format!("{line}\nrestart {}: what is damaged is rebuilt", replica.node));
+                bad.push(format!("{line}\nrestart {}: what is corrupt is rebuilt", replica.node));
             }
             _ => unasked.push(line),
         }
@@ -133,12 +134,13 @@ fn difference(verified: &ShardVerification) -> Option<String> {
     Some(match verified.majority() {
         Some(_) => format!(
             "{shard} on {who} differs from the majority as of entry {at}\n\
-             stop {who}, remove the folder shard-{} in its data folder, but no log.redb, and start it \
-             again: the state is rebuilt from the log, or comes from another replica; then verify again",
+             stop {who}, remove the directory shard-{} in its data directory, but no log.redb, and \
+             start it again: the state is rebuilt from the log, or comes from another replica; \
+             then verify again",
             shard.get()
         ),
         None => format!(
-            "{shard} differs between {who} as of entry {at}, and no majority tells who is right"
+            "{shard} differs between {who} as of entry {at}, and no majority agrees on one state"
         ),
     })
 }

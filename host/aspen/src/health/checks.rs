@@ -11,15 +11,15 @@ use aspen_client::ConsumerProgress;
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::protocol::ReplicaStatus;
 use aspen_node::WAITS_FOR_SNAPSHOT;
-use aspen_store::lacks_room;
+use aspen_store::lacks_space;
 
 use super::diagnosis::{Diagnosis, names};
 use crate::print::exact_time;
 
-/// Entries that a replica may lack in a busy cluster: a second's work.
+/// Maximum replica lag in entries, about one second of work in a busy cluster.
 const LAG_MAX: u64 = 20_000;
 
-/// Entries that a replica of the system group may lack: that group commits few changes.
+/// Maximum replica lag for the system group, which commits few changes.
 const SYSTEM_LAG_MAX: u64 = 200;
 
 /// Milliseconds that a shard's time may be ahead: clients and other nodes add some seconds.
@@ -60,7 +60,7 @@ impl Diagnosis<'_> {
     }
 }
 
-/// Groups the replicas of each node by what `about` returns, and makes a line of each group.
+/// Groups each node's replicas by the result of `about`, and returns one line per group.
 fn by_node<T: Ord>(
     diagnosis: &Diagnosis<'_>,
     about: impl Fn(NodeId, &ReplicaStatus) -> Option<T>,
@@ -89,8 +89,8 @@ fn quorum(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     }
     let line = |(missing, shards): (Vec<NodeId>, Vec<ShardId>)| match missing.is_empty() {
         true => format!(
-            "no leader for {}, though a majority of the replicas answers: check the network between \
-             the nodes",
+            "no leader for {}, though a majority of the replicas answers: check the network \
+             between the nodes",
             names(&shards)
         ),
         false => format!(
@@ -108,11 +108,11 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         |_, replica| replica.failed.clone(),
         |shards, node, reason| {
             if reason.starts_with(WAITS_FOR_SNAPSHOT) {
-                return format!("{shards} on {node}: {reason}: it goes on by itself");
+                return format!("{shards} on {node}: {reason}: it resumes automatically");
             }
-            let remedy = match lacks_room(&reason) {
+            let remedy = match lacks_space(&reason) {
                 true => {
-                    format!("make room on the disk of {node}, which then starts again by itself")
+                    format!("free space on the disk of {node}, which then starts again by itself")
                 }
                 false => format!("restart {node}"),
             };
@@ -268,7 +268,7 @@ mod tests {
         ClusterInfo { cluster, shards, node, epoch, placement, leaders }
     }
 
-    /// A node whose replicas of all shards follow `leader`.
+    /// Builds a node whose replicas all follow `leader`.
     fn node(id: u64, shards: u16, leader: Option<u64>, failed: Option<&str>) -> NodeStatus {
         let replica = |shard, failed: Option<&str>| ReplicaStatus {
             shard,
@@ -296,31 +296,33 @@ mod tests {
         let of = |id, leader| node(id, 4, leader, None);
         let away = |id| {
             format!(
-                "n{id} (127.0.0.1:400{id}) does not answer: start it again, or remove it with `aspen \
-                 cluster remove-node {id}`"
+                "n{id} (127.0.0.1:400{id}) does not answer: start it again, or remove it with \
+                 `aspen cluster remove-node {id}`"
             )
         };
         check(&[of(1, Some(1)), of(2, Some(1)), of(3, Some(1))], &[]);
         check(&[of(1, Some(1)), of(2, Some(1))], &[&away(3)]);
-        let idle = "no majority for s0 to s3 and the system group, so nothing is served there: start n2 and n3 again";
+        let idle = "no majority for s0 to s3 and the system group, so nothing is served there: \
+            start n2 and n3 again";
         let lost = |id| {
             let remedy = "start it again, see `aspen backup from-node` if that cannot be";
             format!("n{id} (127.0.0.1:400{id}) does not answer: {remedy}")
         };
         check(&[of(1, None)], &[idle, &lost(2), &lost(3)]);
-        // The dead leader is no leader, though a follower still names it.
-        let idle = "no leader for s0 to s3 and the system group, though a majority of the replicas answers: check the network \
-                    between the nodes";
+        // A dead leader does not count, even though a follower still reports it.
+        let idle = "no leader for s0 to s3 and the system group, though a majority of the replicas \
+            answers: check the network between the nodes";
         check(&[of(2, Some(1)), of(3, Some(1))], &[idle, &away(1)]);
-        let broken = node(3, 4, None, Some("damaged"));
+        let broken = node(3, 4, None, Some("corrupt"));
         check(
             &[of(1, Some(1)), of(2, Some(1)), broken],
-            &["s0 to s3 FAILED on n3: damaged: restart n3"],
+            &["s0 to s3 FAILED on n3: corrupt: restart n3"],
         );
         let recovers = node(3, 4, None, Some("waiting for a snapshot from another replica"));
         check(
             &[of(1, Some(1)), of(2, Some(1)), recovers],
-            &["s0 to s3 on n3: waiting for a snapshot from another replica: it goes on by itself"],
+            &["s0 to s3 on n3: waiting for a snapshot from another replica: it resumes \
+                automatically"],
         );
         let mut warned = of(1, Some(1));
         warned.shards.iter_mut().for_each(|shard| shard.warning = Some("clock".into()));
@@ -386,8 +388,8 @@ mod tests {
         let mut full = node(1, 2, None, Some("database or disk is full"));
         full.system = node(1, 0, Some(1), None).system;
         let problems = Diagnosis::new(&info, vec![&full]).problems();
-        let expect = "s0 s1 FAILED on n1: database or disk is full: make room on the disk of n1, which then \
-                      starts again by itself";
+        let expect = "s0 s1 FAILED on n1: database or disk is full: free space on the disk of n1, \
+            which then starts again by itself";
         assert_eq!(problems, [expect]);
     }
 

@@ -1,4 +1,4 @@
-//! [`Diagnosis`]: the answers of a cluster's nodes, and the facts that the checks derive from them.
+//! [`Diagnosis`]: the nodes' responses, and the facts that the checks derive from them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use aspen_core::protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 #[derive(Debug)]
 pub struct Diagnosis<'a> {
     pub info: &'a ClusterInfo,
-    /// The nodes that have answered.
+    /// The nodes that responded.
     pub nodes: Vec<&'a NodeStatus>,
     /// The replicas that lag, and have not advanced for some seconds.
     pub stalled: &'a [(NodeId, ShardId)],
@@ -32,7 +32,7 @@ impl<'a> Diagnosis<'a> {
         format!("all is well: nodes {nodes}, shards {shards}{caveat}")
     }
 
-    /// Returns every replica with its node, those of the system group too.
+    /// Returns every replica with its node, including the system group's.
     pub fn replicas(&self) -> impl Iterator<Item = (NodeId, &'a ReplicaStatus)> {
         let of = |node: &&'a NodeStatus| {
             let (id, node) = (node.node, *node);
@@ -41,8 +41,8 @@ impl<'a> Diagnosis<'a> {
         self.nodes.iter().flat_map(of)
     }
 
-    /// Returns the replica that speaks for a group, and its node: the leader by its own word, or
-    /// the replica that applied most. `None` if no replica answers.
+    /// Returns a group's most authoritative replica and its node: the self-reported leader, or else
+    /// the most up-to-date replica. Returns `None` if no replica responded.
     pub fn best(&self, shard: ShardId) -> Option<(NodeId, &'a ReplicaStatus)> {
         let rank = |(node, status): &(NodeId, &ReplicaStatus)| {
             (status.leader == Some(*node), status.term, status.applied)
@@ -55,7 +55,7 @@ impl<'a> Diagnosis<'a> {
         (0..self.info.shards).map(ShardId::new).map(|shard| (shard, self.best(shard))).collect()
     }
 
-    /// Returns the groups that no node leads by its own word, the system group last.
+    /// Returns the groups that no node claims to lead, with the system group last.
     pub fn without_leader(&self) -> Vec<ShardId> {
         let leads = |(node, status): (NodeId, &ReplicaStatus)| status.leader == Some(node);
         let groups = (0..self.info.shards).map(ShardId::new).chain([ShardId::SYSTEM]);
@@ -67,7 +67,8 @@ impl<'a> Diagnosis<'a> {
         self.without_leader().into_iter().any(|shard| self.has_quorum(shard))
     }
 
-    /// Returns true if all nodes answer, and the system group lacks the three voters that they allow.
+    /// Returns true if all nodes respond and the system group could have three voters but has
+    /// fewer.
     pub fn lacks_system_voters(&self) -> bool {
         let nodes = self.info.placement.nodes.values().filter(|node| !node.leaves).count();
         nodes >= 3 && self.silent().is_empty() && self.voters(ShardId::SYSTEM).len() < 3
@@ -92,12 +93,12 @@ impl<'a> Diagnosis<'a> {
         })
     }
 
-    /// Returns true if a majority of a group's voters runs and votes.
+    /// Returns true if a quorum of a group's voters is running and voting.
     pub fn has_quorum(&self, shard: ShardId) -> bool {
         2 * self.missing(shard).len() < self.voters(shard).len()
     }
 
-    /// Returns the voters of a group that do not run, or do not vote.
+    /// Returns a group's voters that are down or not voting.
     pub fn missing(&self, shard: ShardId) -> Vec<NodeId> {
         let replicas = self.replicas().filter(|(_, it)| it.shard == shard);
         let working = replicas.filter(|(_, it)| it.failed.is_none() && it.lost_up_to.is_none());
@@ -115,7 +116,7 @@ impl<'a> Diagnosis<'a> {
     }
 }
 
-/// Returns the names of groups: shards in a row as their first and last.
+/// Formats group names, collapsing consecutive shards into ranges.
 pub fn names(groups: &[ShardId]) -> String {
     let follows = |one: &ShardId, next: &ShardId| one.get().checked_add(1) == Some(next.get());
     let row = |row: &[ShardId]| match row {

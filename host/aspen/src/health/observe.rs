@@ -1,4 +1,4 @@
-//! Asks a cluster for what the checks need.
+//! Collects the cluster state that the checks need.
 //!
 //! Health is measured by progress, so one sample is not enough: while a shard may be electing, or a
 //! replica lags and has not advanced, the nodes are asked again, for at most [`SETTLE_WAIT`].
@@ -20,18 +20,18 @@ const SETTLE_WAIT: Duration = Duration::from_secs(4);
 /// The time between two samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 
-/// The answers of a cluster.
+/// The cluster's responses.
 #[derive(Debug)]
 pub struct Observation {
     pub info: ClusterInfo,
-    /// The last answer of each node.
+    /// Each node's latest response.
     pub answers: Vec<(PeerAddr, Result<NodeStatus, RequestError>)>,
     stalled: Vec<(NodeId, ShardId)>,
     consumers: Vec<(String, ConsumerProgress)>,
     now: Timestamp,
 }
 
-/// How far a replica is: its log, its state, and the snapshot that it receives.
+/// A replica's progress in its log, its state and any incoming snapshot.
 type Position = (LogIndex, LogIndex, Option<(u64, u64)>);
 
 impl Observation {

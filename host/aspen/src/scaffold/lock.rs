@@ -1,17 +1,18 @@
 //! The `Cargo.lock` of a new function crate.
 //!
-//! Promises the versions that this program's own functions are built and tested with: without them the
-//! bindings would be of the version that is newest on the day of the first build.
+//! Guarantees the dependency versions that Aspen's own functions are built and tested with.
+//! Otherwise the bindings would use whichever version was newest at the first build.
 
 use std::collections::BTreeMap;
 
-/// The versions of this program.
+/// This binary's own lock file.
 const OWN: &str = include_str!("../../../../Cargo.lock");
 
 /// The line between two packages.
 const PACKAGE: &str = "\n[[package]]\n";
 
-/// Returns the lock of the crate `name`, which needs the SDK and serde. `sdk` is the manifest of the SDK.
+/// Returns the lock of the crate `name`, which needs the SDK and serde. `sdk` is the manifest of
+/// the SDK.
 pub(super) fn lock(name: &str, sdk: &str) -> String {
     let own: Vec<Package> = OWN.split(PACKAGE).skip(1).map(Package::read).collect();
     let find = |wanted: &str| {
@@ -42,12 +43,12 @@ pub(super) fn lock(name: &str, sdk: &str) -> String {
     head.to_string() + &texts.collect::<String>()
 }
 
-/// A package of a lock.
+/// A package in a lock file.
 #[derive(Clone)]
 struct Package<'a> {
     name: &'a str,
     version: &'a str,
-    /// The lines about its source; none for a folder of this machine.
+    /// The package's source lines; empty for a local package.
     source: &'a str,
     /// Names, with a version where the lock has several.
     dependencies: Vec<&'a str>,
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_crate_has_the_versions_of_this_program_and_no_others() {
+    fn new_crate_has_the_versions_of_this_binary_and_no_others() {
         let new = lock("counter", "\nserde = \nwit-bindgen = ");
         let version = |lock: &str, name: &str| {
             let mut packages = lock.split(PACKAGE).skip(1).map(Package::read);

@@ -81,7 +81,7 @@ pub(super) fn template(name: &str) -> Template {
     ];
     Template {
         own: own.into(),
-        sdk_folder: "aspen_guest",
+        sdk_directory: "aspen_guest",
         sdk: SDK,
         component: format!("{name}.wasm"),
     }

@@ -1,6 +1,6 @@
 //! A new function in Rust: a crate, with the SDK as another crate in `aspen/`.
 //!
-//! `lock.rs` keeps the versions of its dependencies.
+//! `lock.rs` pins its dependency versions.
 
 use super::lock::lock;
 use super::template::Template;
@@ -135,5 +135,5 @@ pub(super) fn template(name: &str) -> Template {
         ("Cargo.lock".into(), lock(name, SDK_MANIFEST)),
     ];
     let component = format!("{}.wasm", name.replace('-', "_"));
-    Template { own: own.into(), sdk_folder: "aspen", sdk: SDK, component }
+    Template { own: own.into(), sdk_directory: "aspen", sdk: SDK, component }
 }

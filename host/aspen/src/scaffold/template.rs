@@ -1,6 +1,6 @@
 //! The files of a new function, whatever its language.
 
-/// The interface of a new function in a language whose tools want the imports by name.
+/// The WIT for a new function in a language whose tools require explicit imports.
 pub(super) const WIT_WITH_IMPORTS: &str = "/// A counter: start from here.
 package example:NAME;
 
@@ -15,11 +15,11 @@ world NAME {
 
 /// The files of a new function.
 pub(super) struct Template {
-    /// Those of the author, by path. `NAME` stands for the function's name.
+    /// The user-editable files, by path. `NAME` is replaced with the function's name.
     pub own: Vec<(String, String)>,
-    /// The folder of the SDK.
-    pub sdk_folder: &'static str,
-    /// The files of the SDK, by their path in its folder.
+    /// The directory of the SDK.
+    pub sdk_directory: &'static str,
+    /// The files of the SDK, by their path in its directory.
     pub sdk: &'static [(&'static str, &'static str)],
     /// The file that `aspen build` makes.
     pub component: String,

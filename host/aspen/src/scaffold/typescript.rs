@@ -1,8 +1,8 @@
-//! A new function in TypeScript: a module, its tests, and the SDK in `aspen-guest/`.
+//! The TypeScript project template: a module, its tests, and the SDK in `aspen-guest/`.
 
 use super::template::{Template, WIT_WITH_IMPORTS};
 
-/// The folder `aspen-guest`.
+/// The directory `aspen-guest`.
 const SDK: &[(&str, &str)] = &[
     ("build.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/build.mjs")),
     ("call.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/call.ts")),
@@ -44,7 +44,7 @@ const PACKAGE: &str = r#"{
 }
 "#;
 
-/// The lock of the example, which has the same dependencies.
+/// The example's lock file, which has the same dependencies.
 const LOCK: &str = include_str!("../../../../examples/bank-js/package-lock.json");
 
 const COMPILER: &str = r#"{
@@ -111,7 +111,7 @@ pub(super) fn template(name: &str) -> Template {
     ];
     Template {
         own: own.into(),
-        sdk_folder: "aspen-guest",
+        sdk_directory: "aspen-guest",
         sdk: SDK,
         component: format!("{name}.wasm"),
     }

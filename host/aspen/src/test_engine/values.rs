@@ -1,7 +1,7 @@
 //! WIT values in the JSON of the `aspen test` protocol.
 //!
-//! Guarantees that every value crosses exactly: integers are decimal strings, floats are their
-//! bits. A value that does not fit its type is refused, never truncated.
+//! Guarantees lossless conversion: integers are encoded as decimal strings and floats as their
+//! bits. A value that does not fit its type is rejected, never truncated.
 
 use std::str::FromStr;
 

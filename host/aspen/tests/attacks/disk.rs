@@ -1,7 +1,7 @@
-//! The disk of one node fills up, in the middle of an upload, while the others have room.
+//! One node's disk fills up during an upload.
 //!
-//! The node must stop its replica, say why, and end when it is asked to; the others go on without it. With
-//! room again a restart lets it catch up: nothing that it promised before is lost.
+//! The node must halt its replica, report why, and exit on request; the others continue without it.
+//! Once space is freed, it must catch up after a restart with no acknowledged data lost.
 
 use std::cell::Cell;
 use std::io::Write;
@@ -17,17 +17,17 @@ use tokio_real as tokio;
 use crate::nodes::{NODES, Nodes, PATIENCE, own_address};
 
 const DISK_MEGABYTES: u32 = 64;
-/// Bytes of the values that fill the reserved room of files; few enough that the others' logs stay small.
+/// Size of the values that fill preallocated file space; small enough to keep other logs small.
 const VALUE_BYTES: usize = 50_000;
-/// Bytes of the component, uploaded in parts of 1 MiB, of which the first finds room.
+/// Size of the component, uploaded in 1 MiB parts. The first part fits on the disk.
 const COMPONENT_BYTES: usize = 4 << 20;
 const CLIENTS: u64 = 3;
 const ACKNOWLEDGED: usize = 25;
-/// The node whose disk it is.
+/// The node whose disk fills up.
 const VICTIM: usize = NODES - 1;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_room() {
+async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_space() {
     let mut disk = Err("not tried".to_string());
     let mount = |dir: &Path| disk = SmallDisk::mount(dir, DISK_MEGABYTES);
     let mut nodes = Nodes::start_of(own_address(), mount).await;
@@ -52,16 +52,16 @@ async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_room() {
     let hash = client.upload_with("bank", bank, fill_once).await.expect("the others have room");
     let reason = write_until_halted(&client).await;
     println!("the node says: {reason}");
-    // Chance decides which fails first, log or state.
+    // Either the log or the state may fail first.
     let (log, state) = ("writing failed: I/O error: No space left", "database or disk is full");
     assert!(reason.contains(log) || reason.contains(state), "{reason}");
-    let folder = disk.path().to_str().unwrap();
-    assert!(reason.contains(folder), "it names the file: {reason}");
+    let directory = disk.path().to_str().unwrap();
+    assert!(reason.contains(directory), "it names the file: {reason}");
 
     let others: Vec<usize> = (0..NODES).filter(|node| *node != VICTIM).collect();
     nodes.leader_among(&client, &others).await;
     load.acknowledged(4 * ACKNOWLEDGED).await;
-    // A start without room may fail or halt; it must not do harm.
+    // Starting on a full disk may fail or halt, but must not corrupt anything.
     nodes.interrupt(VICTIM);
     nodes.restart(VICTIM);
     load.acknowledged(ACKNOWLEDGED).await;
@@ -77,12 +77,12 @@ async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_room() {
     let history = load.finish().await;
     nodes.must_be_equal().await;
     must_be_good(env!("CARGO_TARGET_TMPDIR"), "full_disk", &history);
-    // The processes go before the disk that they use.
+    // Stop the processes before removing their disk.
     drop(nodes);
     drop(disk);
 }
 
-/// Leaves no room on the disk of this file.
+/// Fills the disk that holds this file.
 fn fill(path: &Path) {
     let mut file = std::fs::File::create(path).unwrap();
     let mut bytes = 1 << 20;
@@ -93,7 +93,7 @@ fn fill(path: &Path) {
     }
 }
 
-/// Writes until the node's replica has failed, and gives the reason it tells.
+/// Writes until the node's replica fails, and returns the reported reason.
 async fn write_until_halted(client: &Client) -> String {
     let (value, end) = ("v".repeat(VALUE_BYTES), Instant::now() + PATIENCE);
     loop {

@@ -1,8 +1,8 @@
-//! SIGKILL, hundreds of times, under load: to one node, two, or all of them at the same moment; and in the
-//! middle of an upload in parts.
+//! Sends SIGKILL hundreds of times under load, to one, two or all nodes simultaneously, and also
+//! during a multipart upload.
 //!
-//! Nodes are killed while they serve, elect, catch up, and start: the pauses are too short for more
-//! than some of it. Now and then the attack waits until the clients get something done again.
+//! The pauses are too short for full recovery, so nodes are killed while serving, electing,
+//! catching up and starting. The test periodically waits for clients to make progress.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use tokio_real as tokio;
 
 use crate::nodes::{NODES, Nodes, PATIENCE};
 
-/// Processes killed, at least.
+/// Minimum number of processes to kill.
 const KILLS: usize = 200;
-/// Attacks between two times that the cluster must serve.
+/// Number of attacks between availability checks.
 const ATTACKS_PER_ROUND: u64 = 8;
-/// Counts that clients get acknowledged before the attack goes on.
+/// Increments that must be acknowledged before the attack continues.
 const ACKNOWLEDGED: usize = 25;
 const CLIENTS: u64 = 6;
 
@@ -52,11 +52,11 @@ async fn process_cluster_killed_200_times_loses_nothing_and_doubles_nothing() {
     assert!(report.committed > rounds * ACKNOWLEDGED, "{report}");
 }
 
-/// Between two kills during the upload: three of its parts.
+/// Bytes uploaded between kills: three parts.
 const KILL_EVERY_BYTES: u64 = 3 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_upload_in_parts_goes_on_though_every_node_is_killed() {
+async fn process_upload_in_parts_continues_though_every_node_is_killed() {
     let nodes = Nodes::start().await;
     let options = Options { limit: PATIENCE, ..Options::default() };
     let client = Client::connect_with(&nodes.ticket(), options).await.unwrap();
@@ -84,7 +84,7 @@ async fn process_upload_in_parts_goes_on_though_every_node_is_killed() {
     client.close().await;
 }
 
-/// One node in six attacks of ten, two in three, all in one.
+/// Picks one node 60% of the time, two nodes 30%, and all nodes 10%.
 fn victims(choices: &mut Choices) -> Vec<usize> {
     let first = choices.below(NODES as u64) as usize;
     let count = [1, 1, 1, 1, 1, 1, 2, 2, 2, 3][choices.below(10) as usize];

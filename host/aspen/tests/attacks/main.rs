@@ -1,11 +1,11 @@
-//! Real `aspen node` processes on loopback, attacked from outside while clients work on them.
+//! Fault injection against real `aspen node` processes on loopback, under client load.
 //!
-//! Each test starts three nodes as a user would, does one kind of harm, and then demands that all
-//! replicas are equal, that what the clients saw is strictly serializable, and that no acknowledged
-//! write is lost or done twice. The attacks are drawn from fixed seeds; what the machine makes of
-//! their timing is not fixed, so the tests assert only what must hold for every timing.
+//! Each test starts three nodes as a user would and injects one kind of fault. It then checks that
+//! all replicas are equal, that the client history is strictly serializable, and that no
+//! acknowledged write is lost or duplicated. Seeds are fixed but timing is not, so the tests assert
+//! only what must hold under any timing.
 //!
-//! `nodes` has the processes, `relay` the network between them; the rest is one file per attack.
+//! `nodes` manages the processes and `relay` the network; every other file is one attack.
 
 #![allow(
     clippy::unwrap_used,

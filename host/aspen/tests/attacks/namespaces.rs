@@ -1,14 +1,13 @@
-//! A network namespace for each node, out of which it reaches one address: the relay's.
+//! A network namespace for each node, from which only the relay is reachable.
 //!
 //! ```text
 //! this namespace                          node N's
 //! relay on 198.18.X.253   veth ════ veth  198.18.X.(4N+2), a route to .253 and none elsewhere
 //! ```
 //!
-//! Needed because iroh tells its peers where its own socket is and goes there directly when it can:
-//! on loopback it always can, and a relay would see nothing but the first packets. Promises that all
-//! is gone when it is dropped. Needs root and iproute2; without them the caller gets a sentence that
-//! says so.
+//! Needed because iroh advertises its socket address and connects directly when it can. On loopback
+//! that always works, so a relay would see only the first packets. Guarantees cleanup on drop.
+//! Requires root and iproute2, and returns an error without them.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -17,14 +16,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The namespaces of one cluster.
 pub struct Namespaces {
     names: Vec<String>,
-    /// Of 198.18.0.0/15, which is set aside for tests of networks.
+    /// A subnet of 198.18.0.0/15, which is reserved for network testing.
     net: [u8; 3],
 }
 
 impl Namespaces {
-    /// Makes so many, or says why that cannot be done here.
+    /// Creates `count` namespaces, or explains why it cannot.
     pub fn make(count: usize) -> Result<Namespaces, String> {
-        // Without cargo-nextest both tests of networks run in one process.
+        // Without cargo-nextest, both network tests run in one process.
         static MADE: AtomicU32 = AtomicU32::new(0);
         let id = 2 * std::process::id() + MADE.fetch_add(1, Ordering::Relaxed);
         let [_, _, high, low] = id.to_be_bytes();
@@ -78,7 +77,7 @@ impl Namespaces {
 impl Drop for Namespaces {
     fn drop(&mut self) {
         for name in &self.names {
-            // Takes its link along. A leftover harms nobody.
+            // This also deletes the link. A leftover namespace is harmless.
             let _ = ip(&format!("netns delete {name}"));
         }
     }

@@ -1,7 +1,6 @@
-//! Bad weather between real nodes, and leaders that are cut off from the others but not from clients.
+//! Network faults between real nodes, and leaders partitioned from peers but not from clients.
 //!
-//! Through the relay of `relay`, which does to datagrams whatever a network does, between the
-//! namespaces of `namespaces`, so that there is no other way.
+//! `relay` injects the faults, and `namespaces` ensures that no traffic bypasses it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,15 +14,14 @@ use crate::nodes::{NODES, Nodes};
 use crate::relay::{Relay, Weather};
 
 const CLIENTS: u64 = 6;
-/// Counts that clients get acknowledged between two events.
+/// Increments that must be acknowledged between events.
 const ACKNOWLEDGED: usize = 40;
-/// The time for which a leader stays alone after another took over: its clients' reads must not be
-/// answered meanwhile.
+/// How long a deposed leader stays isolated. It must not serve reads during that time.
 const ALONE: Duration = Duration::from_secs(3);
 
 const STORM: Weather = Weather { lost: 5, doubled: 5, delayed: 10, delay_ms: 40 };
 
-/// In which direction a leader is cut off.
+/// The direction in which a leader is partitioned.
 #[derive(Clone, Copy, Debug)]
 enum Direction {
     Both,
@@ -53,7 +51,7 @@ async fn process_cluster_survives_loss_and_leaders_that_are_cut_off() {
     }
     relay.set_weather(Weather::default());
     cut_leader_off(&nodes, &relay, &load, &client, Direction::Both).await;
-    // Two that do not see each other, but both see the leader.
+    // Two followers can reach the leader but not each other.
     let leader = nodes.leader_among(&client, &[0, 1, 2]).await;
     let (one, other) = ((leader + 1) % NODES, (leader + 2) % NODES);
     relay.cut(one, other);
@@ -71,12 +69,13 @@ async fn process_cluster_survives_loss_and_leaders_that_are_cut_off() {
     nodes.must_be_equal().await;
     println!("{} datagrams were lost or met a cut", relay.stopped());
     must_be_good(env!("CARGO_TARGET_TMPDIR"), "network", &history);
-    // The processes go before the network that they use.
+    // Stop the processes before removing their network.
     drop(nodes);
     drop(namespaces);
 }
 
-/// The leader reaches one voter only, the bridge. Its heartbeats must not keep the bridge from electing another.
+/// The leader can reach only one voter, the bridge. Its heartbeats must not stop the bridge from
+/// electing a new leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn process_cluster_of_five_elects_a_leader_beyond_a_bridge() {
     let namespaces = match Namespaces::make(5) {
@@ -120,7 +119,7 @@ async fn start(namespaces: &Namespaces, count: usize) -> (Nodes, Relay) {
     (nodes, relay)
 }
 
-/// Cuts the leader off until another leads, acknowledges, and has done so for a while.
+/// Isolates the leader until a new one has been acknowledging writes for a while.
 async fn cut_leader_off(
     nodes: &Nodes,
     relay: &Relay,

@@ -1,9 +1,8 @@
-//! Three `aspen node` processes: started, killed, paused and asked how they are.
+//! Starts, kills, pauses and monitors three `aspen node` processes.
 //!
-//! Promises that no process outlives the test, also when it panics, and that a node that ends by
-//! itself is noticed at the next look at it. The stderr of each node is in a file next to their
-//! folder. Their addresses are on a loopback address of the test's own: a port that is free while
-//! its node is dead stays free, whatever other tests do.
+//! Guarantees that no process outlives the test, even on panic, and that the next check detects an
+//! unexpected exit. Each node's stderr is saved next to the directory. Each test has its own
+//! loopback address, so other tests cannot take a port while its node is down.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -21,15 +20,15 @@ use tokio_real as tokio;
 
 pub const ASPEN: &str = env!("CARGO_BIN_EXE_aspen");
 
-/// Nodes of a cluster; all vote.
+/// Cluster size; all nodes are voters.
 pub const NODES: usize = 3;
 
-/// The time after which a test gives up: far above the need of a slow machine.
+/// Test timeout, generous even for a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 
 /// A cluster of processes.
 pub struct Nodes {
-    folder: TempDir,
+    directory: TempDir,
     nodes: Vec<Node>,
 }
 
@@ -44,7 +43,7 @@ struct Node {
 /// A running process, killed when it goes out of scope.
 struct Process {
     child: Child,
-    /// The line that says that it serves.
+    /// Signaled when the process reports that it is ready.
     ready: mpsc::Receiver<()>,
 }
 
@@ -55,31 +54,31 @@ impl Process {
 }
 
 impl Nodes {
-    /// Founds a cluster, lets the others join it, and waits until all vote.
+    /// Bootstraps a cluster, joins the other nodes, and waits until all are voters.
     pub async fn start() -> Nodes {
         Self::start_of(own_address(), |_| ()).await
     }
 
-    /// As [`Nodes::start`], on another address; `prepare` gets the folder of the last node
-    /// before that joins.
+    /// Like [`Nodes::start`], on another address. `prepare` receives the last node's directory
+    /// before it joins.
     pub async fn start_of(address: Ipv4Addr, prepare: impl FnOnce(&Path)) -> Nodes {
         Self::start_voters(NODES, address, prepare).await
     }
 
-    /// As [`Nodes::start_of`], with `count` nodes.
+    /// Like [`Nodes::start_of`], with `count` nodes.
     pub async fn start_voters(
         count: usize,
         address: Ipv4Addr,
         prepare: impl FnOnce(&Path),
     ) -> Nodes {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let node = |number| Node {
-            dir: folder.path().join(format!("n{number}")),
+            dir: directory.path().join(format!("n{number}")),
             namespace: None,
             process: None,
         };
         let nodes = (0..count).map(node).collect();
-        let mut cluster = Nodes { folder, nodes };
+        let mut cluster = Nodes { directory, nodes };
         let listen = format!("{address}:0");
         let first = cluster.nodes[0].dir.join("ticket");
         cluster.launch(
@@ -98,7 +97,7 @@ impl Nodes {
         cluster
     }
 
-    /// Starts a stopped node again. It may serve later, or be killed before.
+    /// Restarts a stopped node without waiting for it to become ready.
     pub fn restart(&mut self, node: usize) {
         self.launch(node, &[]);
     }
@@ -109,7 +108,7 @@ impl Nodes {
         let errors = File::options().create(true).append(true).open(dir.with_extension("log"));
         let mut command = Command::new(ASPEN);
         if let Some(namespace) = namespace {
-            // Becomes the node: the process keeps its id.
+            // `ip` execs the node, so the process id is unchanged.
             command = Command::new("ip");
             command.args(["netns", "exec", namespace]).arg(ASPEN);
         }
@@ -117,26 +116,26 @@ impl Nodes {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors.unwrap());
         let mut child = command.spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
-        let (told, ready) = mpsc::channel();
+        let (reported, ready) = mpsc::channel();
         *process = Some(Process { child, ready });
         // Ends with the process.
         std::thread::spawn(move || {
             let mut line = String::new();
             if out.read_line(&mut line).is_ok() && line.starts_with("ready") {
-                // The test may not wait for the line.
-                let _ = told.send(());
+                // The test might not be waiting for the line.
+                let _ = reported.send(());
             }
         });
     }
 
-    /// Waits until a started node serves.
+    /// Waits until a started node is ready.
     pub fn ready(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { panic!("the node is not started") };
         let ready = process.ready.recv_timeout(PATIENCE);
         assert!(ready.is_ok(), "node {node} does not start: {}", self.errors(node));
     }
 
-    /// SIGKILL to all of these, then waits for their ends.
+    /// Sends SIGKILL to these nodes and waits for them to exit.
     pub fn kill(&mut self, nodes: &[usize]) {
         for node in nodes {
             let errors = self.errors(*node);
@@ -149,7 +148,7 @@ impl Nodes {
         }
     }
 
-    /// Asks a node to end, as Ctrl-C does, and waits until it has.
+    /// Interrupts a node, as Ctrl-C does, and waits for it to exit.
     pub fn interrupt(&mut self, node: usize) {
         self.signal(node, "INT");
         let end = Instant::now() + PATIENCE;
@@ -160,13 +159,13 @@ impl Nodes {
         self.nodes[node].process = None;
     }
 
-    /// Ends a node that may have ended by itself.
+    /// Stops a node that may already have exited.
     pub fn end(&mut self, node: usize) {
         self.nodes[node].process = None;
     }
 
-    /// Lets a node start in a network namespace from now on, with this socket there, while all know
-    /// it by the address that it had.
+    /// Makes a node bind `socket` in a network namespace on future starts. Its advertised address
+    /// is unchanged.
     pub fn move_to(&mut self, node: usize, namespace: &str, socket: SocketAddr) {
         let path = self.nodes[node].dir.join("node.json");
         let mut identity: Json = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
@@ -183,7 +182,7 @@ impl Nodes {
         assert!(sent.unwrap().success(), "SIG{name} to node {node}");
     }
 
-    /// Returns the error output of a node in all its lives.
+    /// Returns a node's stderr across all restarts.
     pub fn errors(&self, node: usize) -> String {
         std::fs::read_to_string(self.nodes[node].dir.with_extension("log")).unwrap_or_default()
     }
@@ -200,7 +199,7 @@ impl Nodes {
         Ticket::new(tickets[0].cluster(), nodes, tickets[0].secret().cloned()).unwrap()
     }
 
-    /// A client that finds out quickly who does not answer.
+    /// Returns a client that detects unresponsive nodes quickly.
     pub async fn client(&self) -> Client {
         let options = Options { limit: PATIENCE, attempt: Duration::from_secs(1) };
         Client::connect_with(&self.ticket(), options).await.unwrap()
@@ -220,7 +219,7 @@ impl Nodes {
         }
     }
 
-    /// Waits until one of these nodes leads by its own word, in the latest term they know.
+    /// Waits until one of these nodes reports being leader in the latest term they know.
     pub async fn leader_among(&self, client: &Client, nodes: &[usize]) -> usize {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -246,7 +245,7 @@ impl Nodes {
 
     /// Runs a command on the cluster.
     pub fn command(&self, args: &[&str]) -> Output {
-        let ticket = self.folder.path().join("ticket");
+        let ticket = self.directory.path().join("ticket");
         std::fs::write(&ticket, self.ticket().to_string()).unwrap();
         Command::new(ASPEN).arg("--connect").arg(&ticket).args(args).output().unwrap()
     }
@@ -274,7 +273,7 @@ impl Nodes {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Ended already, as a rule. SIGKILL also ends a process that is paused.
+        // It has usually exited already. SIGKILL also terminates a paused process.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -300,7 +299,7 @@ pub fn own_address() -> Ipv4Addr {
     Ipv4Addr::new(127, 64 + cluster % 64, high, low.clamp(1, 254))
 }
 
-/// A moment between two looks at something that has no event to wait for.
+/// Sleeps for one polling interval.
 pub async fn pause() {
     tokio::time::sleep(Duration::from_millis(50)).await;
 }

@@ -1,8 +1,8 @@
-//! SIGSTOP and SIGCONT: processes that are gone for a while and do not know it.
+//! SIGSTOP and SIGCONT: processes that are suspended without knowing it.
 //!
-//! A paused leader wakes with requests in its socket and the belief that it leads. A read that it
-//! answered from its own state would miss what the next leader has committed meanwhile: the history
-//! shows it, because reads are ordered by time.
+//! A paused leader resumes with queued requests, believing that it is still the leader. A read
+//! served from its local state would miss the new leader's commits. The history check detects this
+//! because reads are ordered by time.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio_real as tokio;
 use crate::nodes::{NODES, Nodes};
 
 const ROUNDS: u64 = 18;
-/// Counts that clients get acknowledged before the next pause.
+/// Increments that must be acknowledged before the next pause.
 const ACKNOWLEDGED: usize = 25;
 const CLIENTS: u64 = 6;
 
@@ -21,11 +21,11 @@ const CLIENTS: u64 = 6;
 enum Victims {
     /// The leader, for some time.
     Leader,
-    /// The leader, until another leads and the clients have got something done there.
+    /// The leader, until clients make progress with a new leader.
     LeaderUntilDeposed,
-    /// One that does not lead, for some time: the cluster serves.
+    /// One follower, for some time. The cluster remains available.
     Follower,
-    /// Both that do not lead, for some time: nothing commits.
+    /// Both followers, for some time. Nothing commits.
     Followers,
     /// All, for some time.
     All,

@@ -1,4 +1,4 @@
-//! A network between nodes that loses, doubles, delays and reorders datagrams, and can be cut.
+//! A network that drops, duplicates, delays and reorders datagrams, and can be partitioned.
 //!
 //! ```text
 //! client or node ──> front of node 2 ──> flow ──> socket of node 2
@@ -6,9 +6,9 @@
 //!                      everybody knows      answers find their way back
 //! ```
 //!
-//! A node's address is the address of its front; the node itself is moved to a socket that the relay
-//! alone reaches. So every datagram passes here, and its sender tells its pair of nodes. Cuts are between
-//! nodes, in one direction or both; clients reach a node that is cut off.
+//! A node advertises the address of its front and listens on a socket that only the relay can
+//! reach. Every datagram therefore passes through the relay, which identifies the node pair from
+//! the sender. Partitions are one-way or two-way, and do not affect clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,23 +20,23 @@ use tokio_real as tokio;
 use tokio_real::net::UdpSocket;
 use tokio_real::task::JoinSet;
 
-/// More than any datagram of QUIC.
+/// Larger than any QUIC datagram.
 const DATAGRAM_BYTES_MAX: usize = 2_048;
 
-/// The damage that the network does to datagrams, in percent of them.
+/// Network fault rates, as percentages of datagrams.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Weather {
     /// Lost.
     pub lost: u64,
     /// Sent twice.
     pub doubled: u64,
-    /// Sent up to `delay_ms` later, and so behind others.
+    /// Delayed by up to `delay_ms`, and therefore reordered.
     pub delayed: u64,
     /// The longest delay.
     pub delay_ms: u64,
 }
 
-/// The network. Gone when it is dropped.
+/// The network. Shuts down on drop.
 pub struct Relay {
     net: Arc<Mutex<Net>>,
     _fronts: JoinSet<()>,
@@ -54,7 +54,7 @@ struct Net {
 }
 
 impl Relay {
-    /// Takes the addresses of the nodes, which must be free.
+    /// Binds the nodes' advertised addresses, which must be free.
     pub async fn start(fronts: &[SocketAddr], seed: u64) -> Relay {
         let net = Net {
             nodes: vec![None; fronts.len()],
@@ -73,27 +73,27 @@ impl Relay {
         Relay { net, _fronts: tasks }
     }
 
-    /// Tells where a node's own socket is.
+    /// Registers a node's actual socket address.
     pub fn set_node(&self, node: usize, socket: SocketAddr) {
         lock(&self.net).nodes[node] = Some(socket);
     }
 
-    /// Changes the weather everywhere.
+    /// Sets the fault rates on all links.
     pub fn set_weather(&self, weather: Weather) {
         lock(&self.net).weather = weather;
     }
 
-    /// Lets nothing pass from one node to another.
+    /// Blocks traffic from one node to another.
     pub fn cut(&self, from: usize, to: usize) {
         lock(&self.net).cuts.insert((from, to));
     }
 
-    /// Ends all cuts.
+    /// Heals all partitions.
     pub fn heal(&self) {
         lock(&self.net).cuts.clear();
     }
 
-    /// Returns the number of datagrams that were lost or met a cut so far.
+    /// Returns the number of datagrams dropped or blocked so far.
     pub fn stopped(&self) -> usize {
         lock(&self.net).stopped
     }
@@ -139,7 +139,7 @@ impl Front {
         async move {
             let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
             loop {
-                // An error is a node's that is not there: it may come back.
+                // An error means that the node is down; it may come back.
                 let Ok((bytes, _)) = flow.recv_from(&mut buffer).await else { continue };
                 let to = lock(&net).node_at(sender);
                 pass(&net, (Some(node), to), &front, sender, &buffer[..bytes]).await;
@@ -148,7 +148,7 @@ impl Front {
     }
 }
 
-/// Sends a datagram on, if and when the network lets it.
+/// Forwards a datagram, subject to the injected faults.
 async fn pass(
     net: &Mutex<Net>,
     pair: (Option<usize>, Option<usize>),

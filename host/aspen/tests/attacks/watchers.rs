@@ -1,4 +1,4 @@
-//! Watchers of one hot key: killed together with nodes, stuck, and overtaken by the retention.
+//! Watchers on a hot key that are killed along with nodes, stall, or fall behind retention.
 
 use std::io::{BufRead, BufReader, Read};
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use tokio_real as tokio;
 
 use crate::nodes::{ASPEN, NODES, Nodes, PATIENCE};
 
-/// A process of `aspen watch`; killed when it is dropped.
+/// An `aspen watch` process, killed on drop.
 struct Watcher(Child, BufReader<ChildStdout>);
 
 impl Watcher {
@@ -26,7 +26,8 @@ impl Watcher {
         Watcher(child, output)
     }
 
-    /// Reads one byte a second until the sender of `stop` is dropped, so the pipe is soon full. Returns the bytes too.
+    /// Reads one byte per second, which fills the pipe, until the `stop` sender is dropped. Also
+    /// returns the bytes read.
     fn reads_slowly(mut self, stop: &Receiver<()>) -> (Watcher, Vec<u8>) {
         let (mut bytes, mut byte) = (vec![], [0]);
         while stop.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
@@ -36,8 +37,9 @@ impl Watcher {
         (self, bytes)
     }
 
-    /// Demands these versions of the key, of whose line `read` has been read. Returns the token after the last one.
-    fn tells(&mut self, read: &[u8], versions: RangeInclusive<u64>) -> String {
+    /// Expects these versions of the key; `read` is the output already consumed. Returns the last
+    /// token.
+    fn delivers(&mut self, read: &[u8], versions: RangeInclusive<u64>) -> String {
         let lines =
             read.chain(&mut self.1).lines().map(|line| line.unwrap().parse::<Json>().unwrap());
         let (mut commits, mut token) =
@@ -61,7 +63,7 @@ impl Drop for Watcher {
 fn heat(client: &Client) -> JoinSet<()> {
     let write = |client: Client| async move {
         loop {
-            // Done or not: the versions tell.
+            // The versions show whether the write was applied.
             let _ = client.put("hot", [b'x'; 500]).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -75,21 +77,21 @@ async fn process_watchers_that_are_killed_or_slow_miss_nothing_while_nodes_are_k
     let client = nodes.client().await;
     let _load = heat(&client);
     let reader = Client::connect(&nodes.ticket().to_string()).await.unwrap();
-    let (slow, (go_on, stop)) = (Watcher::start(&nodes, "start"), channel());
+    let (slow, (proceed, stop)) = (Watcher::start(&nodes, "start"), channel());
     let slow = std::thread::spawn(move || slow.reads_slowly(&stop));
-    let (mut from, mut told) = ("start".to_string(), 0);
+    let (mut from, mut reported) = ("start".to_string(), 0);
     for node in 0..NODES {
         let mut watcher = Watcher::start(&nodes, &from);
-        watcher.tells(&[], told + 1..=told + 100);
+        watcher.delivers(&[], reported + 1..=reported + 100);
         nodes.kill(&[node]);
         let present = reader.get("hot").await.unwrap().unwrap().version.get();
-        (from, told) = (watcher.tells(&[], told + 101..=present + 100), present + 100);
+        (from, reported) = (watcher.delivers(&[], reported + 101..=present + 100), present + 100);
         nodes.restart(node);
         nodes.ready(node);
     }
-    drop(go_on);
+    drop(proceed);
     let (mut slow, bytes) = block_in_place(|| slow.join()).unwrap();
-    slow.tells(&bytes, 1..=told);
+    slow.delivers(&bytes, 1..=reported);
 }
 
 #[tokio::test(flavor = "multi_thread")]

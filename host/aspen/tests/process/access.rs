@@ -7,7 +7,7 @@ use aspen_tests::guests;
 use crate::server::{Server, path, run};
 use crate::txn::Node;
 
-/// The output of a command with another ticket than that of the node's folder.
+/// Runs a command with a ticket other than the node's own.
 fn with(ticket: &str, args: &[&str]) -> (i32, String, String) {
     run(Path::new(ticket), args)
 }
@@ -62,7 +62,7 @@ fn process_principal_calls_one_function_and_does_nothing_else() {
 }
 
 #[test]
-fn process_function_touches_only_the_keys_in_its_reach() {
+fn process_function_touches_only_the_keys_in_its_key_scope() {
     let node = Node::start(3);
     let bank = node.dir.join("bank.wasm");
     std::fs::write(&bank, guests::component("bank")).unwrap();
@@ -70,10 +70,11 @@ fn process_function_touches_only_the_keys_in_its_reach() {
     let open = |name: &str| {
         node.run(&["call", "bank", "open", "--key", &format!("account/{name}"), name, "100"])
     };
-    node.ok(&["access", "reach", "ban*", "account/{t}*", "statistics/*"]);
+    node.ok(&["access", "scope", "ban*", "account/{t}*", "statistics/*"]);
     assert_eq!(open("{t}ada").0, 0);
     let (code, _, errors) = open("ben");
-    let want = "aspen: the function failed: touched account/ben, outside its key scope: see `aspen access reach --help`";
+    let want = "aspen: the function failed: touched account/ben, outside its key scope: see `aspen \
+        access scope --help`";
     assert_eq!((code, &errors[..]), (7, want));
     let transfer =
         ["call", "bank", "transfer", "--key", "account/{t}ada", "{t}ada", "ben", "1", "--across"];
@@ -83,7 +84,7 @@ fn process_function_touches_only_the_keys_in_its_reach() {
     assert!(query.0 == 7 && query.2.contains("touched account/ben"), "{query:?}");
     let listed = node.ok(&["access"]);
     assert!(listed.ends_with("ban*       account/{t}* statistics/*"), "{listed}");
-    node.ok(&["access", "reach", "ban*", "--everything"]);
+    node.ok(&["access", "scope", "ban*", "--everything"]);
     assert_eq!(open("ben").0, 0);
 }
 
@@ -125,8 +126,8 @@ fn process_client_keeps_its_secret_and_its_time_ends() {
     assert!(add.0 == 1 && add.2.contains("exists"), "{add:?}");
 
     assert_eq!(node.run(&["access", "change", "reader"]).0, 2);
-    let none = node.run(&["access", "reach", "none", "--everything"]);
-    assert_eq!((none.0, &none.2[..]), (4, "aspen: not found: reach of none"));
+    let none = node.run(&["access", "scope", "none", "--everything"]);
+    assert_eq!((none.0, &none.2[..]), (4, "aspen: not found: key scope of none"));
     node.ok(&["access", "change", "reader", "--budget", "900"]);
     node.ok(&["access", "change", "reader", "--expires", "1ms"]);
     let kept = node.ok(&["access", "--json"]);
@@ -137,8 +138,8 @@ fn process_client_keeps_its_secret_and_its_time_ends() {
 
 #[test]
 fn process_operator_with_the_disk_rescues_a_cluster_without_administrator() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let start = || Server::start(&["node", "--data", path(&dir)]);
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);
     let ok = |dir: &Path, args: &[&str]| {
@@ -152,7 +153,7 @@ fn process_operator_with_the_disk_rescues_a_cluster_without_administrator() {
     let own = run(&dir, &["access", "remove", "founder"]);
     assert!(own.0 == 1 && own.2.contains("let another administrator do it"), "{own:?}");
     ok(Path::new(&admin), &["access", "remove", "founder"]);
-    assert!(run(&dir, &["get", "a"]).0 != 0, "the folder's ticket is a stranger's");
+    assert!(run(&dir, &["get", "a"]).0 != 0, "the directory's ticket is a stranger's");
     let busy = run(&dir, &["access", "rescue", path(&dir)]);
     assert!(busy.0 == 1 && busy.2.contains("in use"), "{busy:?}");
     server.interrupt();

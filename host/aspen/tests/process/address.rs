@@ -1,4 +1,4 @@
-//! Where nodes are reached: IPv6, host names, addresses that change, members that are dead.
+//! Node addressing: IPv6, host names, address changes and dead members.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,12 +8,12 @@ use aspen_client::Ticket;
 
 use crate::server::{Server, path, run};
 
-/// Folders of this many nodes.
-fn folders(of: &Path, count: usize) -> Vec<PathBuf> {
+/// Returns directories for `count` nodes.
+fn directories(of: &Path, count: usize) -> Vec<PathBuf> {
     (1..=count).map(|n| of.join(format!("n{n}"))).collect()
 }
 
-/// Founds a cluster of one shard in the first folder, and lets the others join.
+/// Bootstraps a one-shard cluster in the first directory and joins the others.
 fn cluster(dirs: &[PathBuf], listen: &[&str]) -> Vec<Server> {
     let (first, others) = (path(&dirs[0]), dirs[1..].iter().zip(&listen[1..]));
     let init = ["node", "--data", first, "--init", "--shards", "1", "--listen", listen[0]];
@@ -35,8 +35,8 @@ fn arrived(dir: &Path, count: usize) {
     while !has_all(&run(dir, &["cluster", "status", "--json"]).1) {}
 }
 
-/// Waits until the tickets of these nodes name members at these IP addresses: then each node's copy of the
-/// placement map does. All addresses that begin with 127 are of this machine.
+/// Waits until these nodes' tickets, and hence their placement maps, list these IP addresses. All
+/// of 127.0.0.0/8 is local.
 fn know(dirs: &[PathBuf], ips: &[&str]) {
     for dir in dirs {
         let named = || {
@@ -54,11 +54,11 @@ fn know(dirs: &[PathBuf], ips: &[&str]) {
 
 #[test]
 fn process_address_of_either_family_is_reached_by_all() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = folders(folder.path(), 3);
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = directories(directory.path(), 3);
     let mut servers = cluster(&dirs, &["[::1]:0", "127.0.0.1:0", "[::1]:0"]);
     assert_eq!(run(&dirs[0], &["put", "k", "v"]).0, 0);
-    // The two that are left are of different families.
+    // The two remaining nodes use different address families.
     servers.remove(0).kill();
     assert_eq!(run(&dirs[2], &["get", "k"]).1, "v");
     assert_eq!(run(&dirs[1], &["put", "k", "w"]).0, 0);
@@ -66,8 +66,8 @@ fn process_address_of_either_family_is_reached_by_all() {
 
 #[test]
 fn process_address_for_others_may_be_a_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = folders(folder.path(), 2);
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = directories(directory.path(), 2);
     let init = ["node", "--data", path(&dirs[0]), "--init", "--listen", "0.0.0.0:0"];
     let refused = Server::try_start(&init).err().unwrap();
     assert!(refused.contains("say with --advertise"), "{refused}");
@@ -87,19 +87,19 @@ fn process_address_for_others_may_be_a_name() {
 
 #[test]
 fn process_address_may_change_on_one_node_and_on_all() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = folders(folder.path(), 3);
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = directories(directory.path(), 3);
     let mut servers = cluster(&dirs, &["127.0.0.1:0"; 3]);
     assert_eq!(run(&dirs[0], &["put", "k", "1"]).0, 0);
     servers.pop().unwrap().interrupt();
     servers.push(Server::start(&["node", "--data", path(&dirs[2]), "--listen", "127.0.0.2:0"]));
     know(&dirs, &["127.0.0.2"]);
-    // The node that moved is needed for a majority now.
+    // The node that moved is now needed for quorum.
     servers.remove(0).interrupt();
     assert_eq!(run(&dirs[1], &["put", "k", "2"]).0, 0);
     drop(servers);
 
-    // No node knows where another one is, but for the ticket of the first.
+    // The only known address is the one in the first node's ticket.
     let first = ["node", "--data", path(&dirs[0]), "--listen", "127.0.0.3:0"];
     let mut servers = vec![Server::start(&first)];
     for (dir, listen) in dirs[1..].iter().zip(["127.0.0.4:0", "127.0.0.5:0"]) {
@@ -113,8 +113,8 @@ fn process_address_may_change_on_one_node_and_on_all() {
 
 #[test]
 fn process_address_of_most_nodes_may_change_at_once_if_one_stays() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = folders(folder.path(), 3);
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = directories(directory.path(), 3);
     drop(cluster(&dirs, &["127.0.0.1:0"; 3]));
     // The second and the third learn of each other from the first.
     let start = |dir: &Path, more: &[&str]| {
@@ -130,8 +130,8 @@ fn process_address_of_most_nodes_may_change_at_once_if_one_stays() {
 
 #[test]
 fn process_address_may_change_before_the_node_has_the_map() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = folders(folder.path(), 2);
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = directories(directory.path(), 2);
     let first = ["node", "--data", path(&dirs[0]), "--init", "--shards", "1"];
     let _first = Server::start(&first);
     Server::start(&["node", "--data", path(&dirs[1]), "--join", path(&dirs[0])]).kill();
@@ -141,8 +141,8 @@ fn process_address_may_change_before_the_node_has_the_map() {
 
 #[test]
 fn process_address_of_a_copy_does_not_replace_that_of_the_node() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = folders(folder.path(), 2);
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = directories(directory.path(), 2);
     let data = path(&dirs[0]);
     Server::start(&["node", "--data", data, "--init", "--shards", "1"]).interrupt();
     let copied = std::process::Command::new("cp").args(["-r", data, path(&dirs[1])]).status();
@@ -155,8 +155,8 @@ fn process_address_of_a_copy_does_not_replace_that_of_the_node() {
 
 #[test]
 fn process_ticket_of_each_node_leads_to_all_members() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = folders(folder.path(), 3);
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = directories(directory.path(), 3);
     let mut servers = cluster(&dirs, &["127.0.0.1:0"; 3]);
     assert_eq!(run(&dirs[0], &["put", "k", "v"]).0, 0);
     for dir in &dirs {

@@ -1,4 +1,5 @@
-//! `aspen backup` and `aspen restore`: everything comes back, and nothing damaged or half done is taken for a cluster.
+//! `aspen backup` and `aspen restore`: all data is restored, and corrupt or partial data is
+//! rejected.
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
@@ -9,10 +10,10 @@ use aspen_client::{Client, TransactionBuilder};
 use aspen_tests::guests::{component, padded};
 use aspen_tests::small_disk::SmallDisk;
 
-use crate::server::{Server, aspen, path, run, told};
+use crate::server::{Server, aspen, path, reported, run};
 use crate::txn::Node;
 
-/// Commands on the cluster of a folder, which must succeed.
+/// Runs a command against the cluster in `dir` and asserts success.
 pub fn ok(dir: &Path, args: &[&str]) -> String {
     let (code, output, errors) = run(dir, args);
     assert_eq!(code, 0, "{args:?}: {errors}");
@@ -23,7 +24,7 @@ pub fn records(dir: &Path) -> String {
     ok(dir, &["scan", "--json", "--limit", "0"])
 }
 
-/// Returns what a program prints that knows the format alone.
+/// Returns the output of an independent reader of the backup format.
 pub fn read_by_python(args: &[&str]) -> String {
     let reader = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/backup_reader.py");
     let read = Command::new("python3").arg(reader).args(args).output().unwrap();
@@ -34,12 +35,12 @@ pub fn read_by_python(args: &[&str]) -> String {
 /// Restores a backup and starts its node.
 pub fn restored(backup: &Path, data: &Path, options: &[&str]) -> Server {
     let args = [&["restore", path(backup), "--data", path(data)], options].concat();
-    let told = ok(data, &args);
-    assert!(told.starts_with("restored: "), "{told}");
+    let reported = ok(data, &args);
+    assert!(reported.starts_with("restored: "), "{reported}");
     Server::start(&["node", "--data", path(data)])
 }
 
-/// Makes names with histories and canaries. Returns the hash of the first component of `other`.
+/// Creates aliases with histories and canaries. Returns the first component hash of `other`.
 fn upload_names(node: &Node) -> String {
     let bank = component("bank");
     let [now, before, canary] = [0, 10, 20].map(|size| padded(&bank, size));
@@ -47,18 +48,18 @@ fn upload_names(node: &Node) -> String {
         client.upload("bank", now.clone()).await.unwrap();
         let first = client.upload("other", before).await.unwrap();
         client.upload("other", now.clone()).await.unwrap();
-        // This canary is in no history.
+        // This canary is not in any history.
         let canary = client.upload("gone", canary).await.unwrap();
         client.canary("other", Some((canary, 5))).await.unwrap();
         client.remove_name("gone").await.unwrap();
-        // A restore would like this name for itself. Its canary is in the history of another name.
+        // Restore uses this alias internally. Its canary is in another alias's history.
         client.upload("restore", now).await.unwrap();
         client.canary("restore", Some((first, 70))).await.unwrap();
         first.to_string()
     })
 }
 
-/// Returns all names with their canaries and histories, without times and callers.
+/// Returns all aliases with their canaries and histories, omitting timestamps and callers.
 fn names(dir: &Path) -> Vec<String> {
     let parse = |line: &str| line.parse::<serde_json::Value>().unwrap();
     let describe = |info: serde_json::Value| {
@@ -73,8 +74,8 @@ fn names(dir: &Path) -> Vec<String> {
 #[test]
 fn process_backup_brings_everything_back() {
     let node = Node::start(3);
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name);
     for number in 0..30 {
         node.ok(&["put", &format!("k{number}"), "first"]);
         node.ok(&["put", &format!("k{number}"), &format!("v{number}")]);
@@ -91,14 +92,14 @@ fn process_backup_brings_everything_back() {
     node.ok(&[&["schedule", "later", "--in", "5h"], &open[..]].concat());
 
     let backup = at("backup");
-    let told = node.ok(&["backup", path(&backup)]);
-    assert!(told.starts_with("saved: 33 keys, "), "{told}");
+    let reported = node.ok(&["backup", path(&backup)]);
+    assert!(reported.starts_with("saved: 33 keys, "), "{reported}");
     let again = node.run(&["backup", path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
-    let checked = ok(folder.path(), &["backup", "check", path(&backup)]);
+    let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
     assert!(checked.starts_with("good: 33 keys, "), "{checked}");
 
-    // A program that knows the format alone finds the same.
+    // An independent reader of the format finds the same records.
     assert_eq!(read_by_python(&[path(&backup)]), records(&node.dir));
 
     let same = at("same");
@@ -118,7 +119,7 @@ fn process_backup_brings_everything_back() {
     };
     assert_eq!(version(&same), version(&node.dir), "versions continue where they were");
 
-    // With another number of shards everything but the revisions and leases is the same.
+    // With a different shard count, only revisions and leases change.
     let other = at("other");
     let _server = restored(&backup, &other, &["--shards", "5", "--paused"]);
     ok(&other, &["put", "k1", "after"]);
@@ -140,9 +141,9 @@ fn process_backup_as_a_stream_has_records_and_settings() {
         ["bank.wasm", "backup.tar", "spool", "backup", "new"].map(|name| node.file(name));
     std::fs::write(&bank, component("bank")).unwrap();
     node.does(&format!("upload {bank} --name bank"));
-    node.does("access reach bank account/*");
+    node.does("access scope bank account/*");
     node.does("schedule later --in 5h bank open ada 7 --key account/ada");
-    [&spool, &backup].iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+    [&spool, &backup].iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
     for (file, is_saved) in [("/dev/full", false), (&archive, true)] {
         let mut command = aspen(&node.dir);
         command.args(["backup", "-"]).env("TMPDIR", &spool);
@@ -177,11 +178,11 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn process_backup_that_is_damaged_is_named_and_makes_no_cluster() {
+fn process_backup_that_is_corrupt_is_named_and_makes_no_cluster() {
     let node = Node::start(1);
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backup = |name: &str| {
-        let backup = folder.path().join(name);
+        let backup = directory.path().join(name);
         node.ok(&["put", "k", name]);
         node.ok(&["backup", path(&backup)]);
         backup
@@ -189,7 +190,7 @@ fn process_backup_that_is_damaged_is_named_and_makes_no_cluster() {
     let (first, second) = (backup("first"), backup("second"));
     let file = "shard-0.1.records.gz";
     for name in ["flipped", "cut", "empty", "missing", "swapped"] {
-        let bad = folder.path().join(name);
+        let bad = directory.path().join(name);
         copy(&first, &bad);
         let mut bytes = std::fs::read(bad.join(file)).unwrap();
         match name {
@@ -204,7 +205,7 @@ fn process_backup_that_is_damaged_is_named_and_makes_no_cluster() {
         }
         let (code, output, errors) = run(&bad, &["backup", "check", path(&bad)]);
         assert!(code == 1 && output.is_empty() && errors.contains(file), "{name}: {errors}");
-        let data = folder.path().join(format!("{name}-node"));
+        let data = directory.path().join(format!("{name}-node"));
         let (code, _, errors) = run(&bad, &["restore", path(&bad), "--data", path(&data)]);
         assert!(code == 1 && errors.contains(file), "{name}: {errors}");
         let started = Server::try_start(&["node", "--data", path(&data)]).err().unwrap();
@@ -216,7 +217,7 @@ fn process_backup_that_is_damaged_is_named_and_makes_no_cluster() {
     }
     std::fs::remove_file(first.join("manifest.json")).unwrap();
     let (code, _, errors) = run(&first, &["backup", "check", path(&first)]);
-    assert!(code == 1 && errors.contains("is no complete backup"), "{errors}");
+    assert!(code == 1 && errors.contains("is not a complete backup"), "{errors}");
 }
 
 #[test]
@@ -228,21 +229,21 @@ fn process_import_writes_what_scan_printed() {
         }
     });
     node.ok(&["put", r"\xff\x00", "bytes"]);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.json");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keys.json");
     std::fs::write(&file, node.ok(&["export"])).unwrap();
     other.ok(&["put", "k7", "stays"]);
-    let told = other.ok(&["import", path(&file), "--if-absent"]);
-    assert_eq!(told, "300 keys written, 1 existed");
+    let reported = other.ok(&["import", path(&file), "--if-absent"]);
+    assert_eq!(reported, "300 keys written, 1 existed");
     assert_eq!(other.ok(&["get", "k7"]), "stays");
     assert_eq!(other.ok(&["import", path(&file)]), "301 keys written");
     let values = |node: &Node| node.ok(&["scan", "--limit", "0"]);
     assert_eq!(values(&other), values(&node));
 
-    // As a table; quotes, commas and lines within a value stay.
-    let table = folder.path().join("keys.csv");
+    // CSV preserves quotes, commas and newlines within values.
+    let table = directory.path().join("keys.csv");
     let (code, _, errors) = node.run(&["scan", "--csv", "--limit", "0"]);
-    assert!(code == 1 && errors.contains("is no text"), "{errors}");
+    assert!(code == 1 && errors.contains("is not text"), "{errors}");
     node.ok(&["delete", r"\xff\x00"]);
     other.ok(&["delete", r"\xff\x00"]);
     std::fs::write(&table, node.ok(&["export", "--csv"])).unwrap();
@@ -260,7 +261,7 @@ fn process_import_writes_what_scan_printed() {
     assert!(errors.contains("`value` is neither a text nor"), "{errors}");
 }
 
-/// Some times to live are nearly over at the moment of the backup: they end as soon as time goes on.
+/// Some TTLs have almost run out at backup time, and expire as soon as the clock advances.
 #[test]
 fn process_backup_with_keys_that_are_about_to_end_is_restored() {
     let node = Node::start(2);
@@ -270,8 +271,8 @@ fn process_backup_with_keys_that_are_about_to_end_is_restored() {
         let sets: Vec<String> = (0..100).map(ttl).collect();
         node.ok(&[&["txn"], &sets.iter().map(String::as_str).collect::<Vec<_>>()[..]].concat());
     }
-    let folder = tempfile::tempdir().unwrap();
-    let (backup, data) = (folder.path().join("backup"), folder.path().join("node"));
+    let directory = tempfile::tempdir().unwrap();
+    let (backup, data) = (directory.path().join("backup"), directory.path().join("node"));
     // As if the first attempt had been killed before it had a manifest.
     std::fs::create_dir(&backup).unwrap();
     std::fs::write(backup.join("shard-0.leases.gz"), "").unwrap();
@@ -281,14 +282,14 @@ fn process_backup_with_keys_that_are_about_to_end_is_restored() {
     assert_eq!(ok(&data, &["get", "stays"]), "1");
 }
 
-/// A full disk ends a backup or a restore with its reason, and harms nobody; with room the backup goes on.
+/// On a full disk, backup and restore fail cleanly. The backup resumes once space is freed.
 #[test]
-fn process_backup_on_a_full_disk_says_so_and_goes_on_with_room() {
+fn process_backup_on_a_full_disk_says_so_and_continues_with_space() {
     let node = Node::start(4);
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     tokio_real::runtime::Runtime::new().unwrap().block_on(fill(&ticket));
-    let folder = tempfile::tempdir().unwrap();
-    let disk = match SmallDisk::mount(folder.path(), 2) {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = match SmallDisk::mount(directory.path(), 2) {
         Ok(disk) => disk,
         Err(reason) => {
             println!("NOT RUN: the test of backups on a full disk: {reason}");
@@ -316,9 +317,9 @@ fn process_backup_on_a_full_disk_says_so_and_goes_on_with_room() {
     node.fails(
         &format!("import {} --shards 1 --data {}", node.file("keys.json"), path(&data)),
         1,
-        "make room",
+        "free disk space",
     );
-    ok(folder.path(), &["backup", "check", path(&backup)]);
+    ok(directory.path(), &["backup", "check", path(&backup)]);
     node.ok(&["verify"]);
 }
 
@@ -334,17 +335,17 @@ async fn fill(ticket: &str) {
 }
 
 /// Returns a random time below `limit_ms`, and prints it.
-pub fn random_moment(what: &str, limit_ms: u64) -> Duration {
+pub fn random_time(what: &str, limit_ms: u64) -> Duration {
     let ms = RandomState::new().hash_one(what) % limit_ms;
     println!("{what} is killed after {ms} ms");
     Duration::from_millis(ms)
 }
 
-/// Starts a command again and again, and kills it at random moments that tend to be later each time. Ends when the command
-/// succeeds, or when `is_complete` says after a kill that its work was done.
+/// Repeatedly starts a command and kills it after random, growing delays. Stops when the command
+/// succeeds or `is_complete` returns true after a kill.
 fn kill_until_complete(dir: &Path, args: &[&str], is_complete: impl Fn() -> bool) {
     for round in 0..20 {
-        let end = Instant::now() + random_moment(args[0], 50 << round);
+        let end = Instant::now() + random_time(args[0], 50 << round);
         let mut command = aspen(dir);
         command.args(args).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut process = command.spawn().unwrap();
@@ -370,22 +371,22 @@ fn interrupt(command: &mut Command, has_begun: impl Fn() -> bool) -> (String, St
     }
     Command::new("kill").args(["-INT", &process.id().to_string()]).status().unwrap();
     let mut ended = process.wait_with_output().unwrap();
-    // An archive is no text.
+    // An archive is binary.
     let output = String::from_utf8_lossy(&std::mem::take(&mut ended.stdout)).into_owned();
-    let (code, _, errors) = told(ended);
+    let (code, _, errors) = reported(ended);
     assert_eq!(code, 1, "{errors}");
     (output, errors)
 }
 
-/// A backup gets Ctrl-C. Then the backup and its restore are killed at random moments, until each comes to its end.
+/// Interrupts a backup, then kills the backup and its restore at random until each completes.
 #[test]
-fn process_backup_that_was_killed_goes_on_as_of_the_same_moment() {
+fn process_backup_that_was_killed_continues_as_of_the_same_moment() {
     let node = Node::start(4);
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     tokio_real::runtime::Runtime::new().unwrap().block_on(fill(&ticket));
-    let folder = tempfile::tempdir().unwrap();
-    let [spool, backup, data] = ["spool", "backup", "node"].map(|name| folder.path().join(name));
-    [&spool, &data].iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let [spool, backup, data] = ["spool", "backup", "node"].map(|name| directory.path().join(name));
+    [&spool, &data].iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
 
     let is_spooled =
         || spool.read_dir().unwrap().any(|it| it.unwrap().path().join("begun.json").exists());
@@ -397,12 +398,12 @@ fn process_backup_that_was_killed_goes_on_as_of_the_same_moment() {
 
     let make = ["backup", path(&backup)];
     let (_, errors) = interrupt(aspen(&node.dir).args(make), || backup.join("begun.json").exists());
-    assert!(errors.contains("interrupted: the same command goes on"), "{errors}");
-    node.fails(&format!("backup check {}", path(&backup)), 1, "is no complete backup");
-    // The moment is chosen: later writes are not in the backup.
+    assert!(errors.contains("interrupted: run the same command to resume"), "{errors}");
+    node.fails(&format!("backup check {}", path(&backup)), 1, "is not a complete backup");
+    // The timestamp is now fixed, so later writes are not in the backup.
     node.ok(&["put", "late", "x"]);
     kill_until_complete(&node.dir, &make, || backup.join("manifest.json").exists());
-    let checked = ok(folder.path(), &["backup", "check", path(&backup)]);
+    let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
     assert!(checked.starts_with("good: 10000 keys, "), "{checked}");
 
     std::fs::write(data.join("letter"), "dear").unwrap();

@@ -1,21 +1,20 @@
-//! Function crates as their authors meet them: names and crates that need care, and refusals that say the
-//! remedy.
+//! Building function crates: problematic names and dependencies, and errors that suggest a fix.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use aspen_tests::guests::copy_macros;
 
-use crate::server::{ASPEN, Server, guests, is_here, path, run, told};
+use crate::server::{ASPEN, Server, guests, is_here, path, reported, run};
 
-/// Runs `aspen` in a folder: exit code, output, errors.
+/// Runs `aspen` in a directory and returns its exit code, stdout and stderr.
 fn aspen_in(dir: &Path, args: &[&str]) -> (i32, String, String) {
     let mut aspen = Command::new(ASPEN);
-    told(aspen.args(args).current_dir(dir).env("ASPEN_TARGET_DIR", guests()).output().unwrap())
+    reported(aspen.args(args).current_dir(dir).env("ASPEN_TARGET_DIR", guests()).output().unwrap())
 }
 
-/// Functions with the names of those that compiled code calls for `%`, for rounding and for copies, and one
-/// that takes its chance from other crates.
+/// Functions named after the compiler's routines for `%`, rounding and copying, and one that gets
+/// randomness from other crates.
 const WIT: &str = "package example:numbers;
 world numbers {
     export fmod: func(x: f64, y: f64) -> f64;
@@ -84,7 +83,7 @@ const FLAG: u64 = 0;
 aspen_guest::export!(Numbers);
 "#;
 
-/// The other crates of the functions, with the features that they need.
+/// The functions' dependencies, with the required features.
 const CRATES: &str = r#"rand = "=0.10.5"
 getrandom = { version = "=0.2.17", features = ["custom"] }
 uuid = { version = "=1.29.3", features = ["v4", "rng-getrandom"] }
@@ -92,10 +91,10 @@ chrono = { version = "=0.4.46", default-features = false }
 
 [workspace]"#;
 
-/// Builds the functions in a folder, after refusals of crates with the features that they have by themselves.
-fn build_numbers(folder: &Path) -> PathBuf {
-    assert_eq!(aspen_in(folder, &["new", "numbers"]).0, 0);
-    let source = folder.join("numbers");
+/// Builds the functions, after checking that the crates' default features are rejected.
+fn build_numbers(directory: &Path) -> PathBuf {
+    assert_eq!(aspen_in(directory, &["new", "numbers"]).0, 0);
+    let source = directory.join("numbers");
     let write = |file: &str, text: &str| {
         std::fs::create_dir_all(source.join(file).parent().unwrap()).unwrap();
         std::fs::write(source.join(file), text).unwrap();
@@ -110,8 +109,8 @@ fn build_numbers(folder: &Path) -> PathBuf {
         aspen_in(&source, &["build"])
     };
     for (feature, refusal) in [
-        (r#", "rng-getrandom""#, "uuid has no source of chance in a function: add the feature"),
-        (r#", features = ["custom"]"#, "getrandom 0.2 has no source of chance in a function"),
+        (r#", "rng-getrandom""#, "uuid has no source of randomness in a function: add the feature"),
+        (r#", features = ["custom"]"#, "getrandom 0.2 has no source of randomness in a function"),
     ] {
         let (code, _, errors) = build_without(feature);
         assert!(code == 1 && errors.contains(refusal), "{feature}: {errors}");
@@ -123,14 +122,14 @@ fn build_numbers(folder: &Path) -> PathBuf {
 
 #[test]
 fn process_function_may_have_any_name_and_draws_from_the_entry() {
-    let folder = tempfile::tempdir().unwrap();
-    let source = build_numbers(folder.path());
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let source = build_numbers(directory.path());
+    let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let component = source.join("numbers.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "numbers"]).0, 0);
     let refused = run(&dir, &["upload", path(&source.join("src/lib.rs")), "--name", "numbers"]);
-    assert!(refused.2.contains("lib.rs: this is no WebAssembly component"), "{refused:?}");
+    assert!(refused.2.contains("lib.rs: this is not a WebAssembly component"), "{refused:?}");
     let call = |function: &str, args: &[&str]| {
         run(&dir, &[&["call", "numbers", function, "--key", "k"], args].concat()).1
     };
@@ -154,10 +153,10 @@ fn process_function_may_have_any_name_and_draws_from_the_entry() {
     server.interrupt();
 }
 
-/// The crate goes without the SDK: wasm-bindgen turns on features for which all of the SDK's macros are compiled again.
+/// The crate omits the SDK, because wasm-bindgen enables features that would rebuild its macros.
 #[test]
 fn process_build_names_the_crate_that_calls_javascript() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let manifest = r#"[package]
 name = "clock"
 edition = "2024"
@@ -165,28 +164,28 @@ edition = "2024"
 chrono = "=0.4.46"
 [workspace]"#;
     let code = "#[unsafe(no_mangle)] fn now() -> i64 { chrono::Utc::now().timestamp() }";
-    std::fs::create_dir(folder.path().join("src")).unwrap();
-    std::fs::write(folder.path().join("Cargo.toml"), manifest).unwrap();
-    std::fs::write(folder.path().join("src/lib.rs"), code).unwrap();
-    let (code, _, errors) = aspen_in(folder.path(), &["build"]);
+    std::fs::create_dir(directory.path().join("src")).unwrap();
+    std::fs::write(directory.path().join("Cargo.toml"), manifest).unwrap();
+    std::fs::write(directory.path().join("src/lib.rs"), code).unwrap();
+    let (code, _, errors) = aspen_in(directory.path(), &["build"]);
     let refusal = "wasm-bindgen calls JavaScript, which a function cannot";
     assert!(code == 1 && errors.contains(refusal) && errors.contains("chrono > "), "{errors}");
 }
 
 #[test]
 fn process_build_says_why_there_is_nothing_to_build() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let check = |path: &str, words: &str| {
-        let (code, _, errors) = aspen_in(folder.path(), &["build", path]);
+        let (code, _, errors) = aspen_in(directory.path(), &["build", path]);
         assert!(code == 1 && errors.contains(words), "{code} {errors}");
     };
-    std::fs::create_dir(folder.path().join("empty")).unwrap();
-    std::fs::write(folder.path().join("core.wasm"), "\0asm\x01\0\0\0").unwrap();
-    std::fs::write(folder.path().join("text.rs"), "fn main() {}").unwrap();
+    std::fs::create_dir(directory.path().join("empty")).unwrap();
+    std::fs::write(directory.path().join("core.wasm"), "\0asm\x01\0\0\0").unwrap();
+    std::fs::write(directory.path().join("text.rs"), "fn main() {}").unwrap();
     check("nonexist", "nonexist does not exist");
-    check("empty", "empty is no function: name a folder with a Cargo.toml");
+    check("empty", "empty is not a function: name a directory with a Cargo.toml");
     check("core.wasm", "it has no world");
-    check("text.rs", "it is no WebAssembly module");
+    check("text.rs", "it is not a WebAssembly module");
 }
 
 /// The function's script names a component that exists already, so nothing is compiled.
@@ -200,22 +199,22 @@ fn process_build_warns_of_names_that_differ_by_hyphens() {
         (core instance $i (instantiate $m))
         (func (export "foo-bar") (canon lift (core func $i "run")))
         (func (export "foobar") (canon lift (core func $i "run"))))"#;
-    let folder = tempfile::tempdir().unwrap();
-    let sdk = folder.path().join("twins/aspen_guest");
+    let directory = tempfile::tempdir().unwrap();
+    let sdk = directory.path().join("twins/aspen_guest");
     std::fs::create_dir_all(&sdk).unwrap();
     std::fs::write(sdk.join("build.py"), "print('twins.wasm')").unwrap();
-    std::fs::write(folder.path().join("twins.wasm"), wat::parse_str(text).unwrap()).unwrap();
-    let (code, _, errors) = aspen_in(folder.path(), &["build", "twins"]);
+    std::fs::write(directory.path().join("twins.wasm"), wat::parse_str(text).unwrap()).unwrap();
+    let (code, _, errors) = aspen_in(directory.path(), &["build", "twins"]);
     let want = "aspen: warning: functions foo-bar and foobar differ by hyphens alone";
     assert!(code == 0 && errors.contains(want), "{code} {errors}");
 }
 
-/// The SDK has a panic in a function with a type of the caller's: its place is in the crate that calls.
+/// A generic SDK function can panic, and its panic location ends up in the calling crate.
 #[test]
-fn process_build_gives_the_same_component_in_every_folder() {
-    let built = ["one", "another/folder"].map(|name| {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join(name);
+fn process_build_gives_the_same_component_in_every_directory() {
+    let built = ["one", "another/directory"].map(|name| {
+        let directory = tempfile::tempdir().unwrap();
+        let dir = directory.path().join(name);
         std::fs::create_dir_all(&dir).unwrap();
         assert_eq!(aspen_in(&dir, &["new", "counter"]).0, 0);
         let file = dir.join("counter/src/lib.rs");
@@ -231,17 +230,17 @@ fn process_build_gives_the_same_component_in_every_folder() {
     });
     let text = String::from_utf8_lossy(&built[0]);
     assert!(text.contains("guest-sdk/src/"), "no place of the SDK is in the component");
-    assert!(!text.contains("/tmp"), "a folder of this machine is in the component");
+    assert!(!text.contains("/tmp"), "a directory of this machine is in the component");
     assert!(built[0] == built[1], "{} bytes, {} bytes", built[0].len(), built[1].len());
 }
 
-/// `wit-bindgen` makes code for types that no function can have.
+/// `wit-bindgen` generates code for types that Aspen does not support.
 #[test]
 fn process_build_names_the_function_with_a_type_that_aspen_has_not() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_eq!(aspen_in(folder.path(), &["new", "newer"]).0, 0);
+    let directory = tempfile::tempdir().unwrap();
+    assert_eq!(aspen_in(directory.path(), &["new", "newer"]).0, 0);
     let check = |wit: &str, rust: &str, words: &str| {
-        let source = folder.path().join("newer");
+        let source = directory.path().join("newer");
         let wit = format!("package example:newer;\nworld newer {{ export pick: {wit}; }}\n");
         std::fs::write(source.join("wit/newer.wit"), wit).unwrap();
         let code = format!(
@@ -249,7 +248,7 @@ fn process_build_names_the_function_with_a_type_that_aspen_has_not() {
              impl Guest for Newer {{ {rust} }}\naspen_guest::export!(Newer);\n"
         );
         std::fs::write(source.join("src/lib.rs"), code).unwrap();
-        let (code, _, errors) = aspen_in(folder.path(), &["build", "newer"]);
+        let (code, _, errors) = aspen_in(directory.path(), &["build", "newer"]);
         let last = errors.lines().last().unwrap_or_default();
         let refusal = format!("function \"pick\" cannot be called: {words}");
         assert!(code == 1 && last.contains(&refusal), "{errors}");

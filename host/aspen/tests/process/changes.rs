@@ -6,16 +6,16 @@ use std::process::{Command, Stdio};
 use aspen_core::limits::LEASE_KEYS_MAX;
 use serde_json::Value as Json;
 
-use crate::server::{aspen, told};
+use crate::server::{aspen, reported};
 use crate::txn::Node;
 
-/// The lines without the time at their beginning.
+/// Returns the lines without their leading timestamps.
 fn timeless(output: &str) -> Vec<&str> {
     output.lines().map(|line| line.split_once("Z ").expect(line).1).collect()
 }
 
 #[test]
-fn process_watch_tells_changes_and_goes_on_with_its_token() {
+fn process_watch_reports_changes_and_continues_with_its_token() {
     let node = Node::start(1);
     node.ok(&["put", "a", "1"]);
     node.ok(&["txn", "set a 2", "set b/x 1"]);
@@ -24,13 +24,13 @@ fn process_watch_tells_changes_and_goes_on_with_its_token() {
     let (code, output, note) = node.run(&["watch", "a", "--from", "start", "--commits", "2"]);
     assert_eq!((code, timeless(&output)), (0, vec!["s0 r1 put a\t1", "s0 r2 put a\t2"]));
     let token =
-        note.strip_prefix("(--from goes on from here: ").and_then(|it| it.strip_suffix(')'));
+        note.strip_prefix("(--from resumes from here: ").and_then(|it| it.strip_suffix(')'));
     let token = token.expect(&note);
     let (_, output, _) = node.run(&["watch", "--from", token, "--commits", "1", "--before"]);
     assert_eq!(timeless(&output), ["s0 r3 delete a (was 2)"]);
     assert_eq!(node.run(&["watch", "--from", "r2", "--commits", "1", "--prev"]).1, output);
     node.fails("watch --from r99", 1, "was never at r99");
-    node.fails("watch --from 2999-01-01T00:00:00Z", 1, "that moment has not come yet");
+    node.fails("watch --from 2999-01-01T00:00:00Z", 1, "that timestamp is in the future");
     node.fails(&format!("watch a --from {token}"), 2, "the token brings its prefix");
     let args = ["watch", "b/", "--from", "1h", "--commits", "1", "--json", "--keys-only"];
     let line = node.ok(&args);
@@ -43,14 +43,14 @@ fn process_watch_tells_changes_and_goes_on_with_its_token() {
     ] {
         assert!(line.contains(part), "{part} in {line}");
     }
-    let damaged = node.run(&["watch", "--from", &token[..token.len() - 1]]);
-    assert!(damaged.0 == 2 && damaged.2.contains("the token is damaged"), "{damaged:?}");
+    let corrupt = node.run(&["watch", "--from", &token[..token.len() - 1]]);
+    assert!(corrupt.0 == 2 && corrupt.2.contains("the token is corrupt"), "{corrupt:?}");
     let unknown = node.run(&["watch", "--from", "yesterday"]);
     assert!(unknown.0 == 2 && unknown.2.contains("`start`, or a token"), "{unknown:?}");
 }
 
 #[test]
-fn process_watch_tells_cuts_of_all_shards() {
+fn process_watch_reports_cuts_of_all_shards() {
     let node = Node::start(3);
     node.ok(&["txn", "set a 1", "set b 1", "set c 1"]);
     node.ok(&["put", "a", "2"]);
@@ -67,7 +67,7 @@ fn process_watch_tells_cuts_of_all_shards() {
 }
 
 #[test]
-fn process_watch_ends_with_an_interrupt_and_tells_where_to_go_on() {
+fn process_watch_ends_with_an_interrupt_and_reports_where_to_continue() {
     let node = Node::start(3);
     let mut command = aspen(&node.dir);
     command.args(["watch", "--from", "start"]).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -80,9 +80,9 @@ fn process_watch_ends_with_an_interrupt_and_tells_where_to_go_on() {
     }
     let interrupt = Command::new("kill").args(["-INT", &watch.id().to_string()]).status();
     assert!(interrupt.unwrap().success());
-    let (code, _, errors) = told(watch.wait_with_output().unwrap());
+    let (code, _, errors) = reported(watch.wait_with_output().unwrap());
     assert_eq!(code, 0, "{errors}");
-    let token = errors.strip_prefix("(--from goes on from here: ").expect(&errors);
+    let token = errors.strip_prefix("(--from resumes from here: ").expect(&errors);
     node.ok(&["put", "d", "1"]);
     let args = ["watch", "--from", token.trim_end_matches(')'), "--commits", "1"];
     let (_, output, _) = node.run(&args);
@@ -90,7 +90,7 @@ fn process_watch_ends_with_an_interrupt_and_tells_where_to_go_on() {
 }
 
 #[test]
-fn process_past_of_a_key_is_read_until_it_is_forgotten() {
+fn process_history_of_a_key_is_read_until_it_is_forgotten() {
     let node = Node::start(1);
     node.ok(&["put", "a", "1"]);
     node.ok(&["put", "a", "2", "--ttl", "1h"]);
@@ -116,14 +116,14 @@ fn process_past_of_a_key_is_read_until_it_is_forgotten() {
     let (code, _, errors) = node.run(&["get", "a", "--at", "r99"]);
     assert!(code == 1 && errors.contains("s0 is at r4"), "{errors}");
     let (code, _, errors) = node.run(&["get", "a", "--at", "2999-01-01T00:00:00Z"]);
-    assert!(code == 1 && errors.contains("has not come yet"), "{errors}");
+    assert!(code == 1 && errors.contains("is in the future"), "{errors}");
     node.fails("scan --at r99", 1, "s0 is at r4, and was never at r99");
     assert_eq!(node.run(&["versions", "never"]).0, 4);
-    forgets_the_past(&node);
+    drops_history(&node);
 }
 
-/// Turns the change log of a shard at r4 off and on again: what is not kept is refused.
-fn forgets_the_past(node: &Node) {
+/// Turns a shard's change log off and on at r4. Reads of discarded history are rejected.
+fn drops_history(node: &Node) {
     let horizon = || {
         let status = node.does("status --json").parse::<Json>().unwrap();
         (status[0]["horizon"].as_u64(), status[0]["horizon_ms"].as_u64())
@@ -153,7 +153,7 @@ fn forgets_the_past(node: &Node) {
 }
 
 #[test]
-fn process_watch_tells_the_end_of_the_largest_lease_as_one_commit() {
+fn process_watch_reports_the_end_of_the_largest_lease_as_one_commit() {
     let node = Node::start(1);
     let lease = node.does("lease grant 1h --key k --json").parse::<Json>().unwrap();
     let lease = lease["lease"].as_str().unwrap();
@@ -164,7 +164,7 @@ fn process_watch_tells_the_end_of_the_largest_lease_as_one_commit() {
         node.ok(&["txn"].into_iter().chain(sets.iter().map(String::as_str)).collect::<Vec<_>>());
     }
     node.does(&format!("lease revoke {lease}"));
-    let told = node.does("watch --from r8 --commits 1 --json");
-    let commit = told.lines().next().unwrap().parse::<Json>().unwrap();
+    let reported = node.does("watch --from r8 --commits 1 --json");
+    let commit = reported.lines().next().unwrap().parse::<Json>().unwrap();
     assert_eq!(commit["changes"].as_array().unwrap().len(), LEASE_KEYS_MAX);
 }

@@ -1,7 +1,8 @@
-//! The same steps through the clients for Rust, Python and JavaScript, while nodes are killed: `tests/clients/cases.json`.
+//! Runs `tests/clients/cases.json` through the Rust, Python and JavaScript clients while nodes are
+//! killed.
 //!
-//! A step is an operation, its arguments, and its result in JSON; `*` stands for any result. `fails` gives the name of the
-//! error, which is the same in all languages.
+//! Each step is an operation with its arguments and expected result in JSON; `*` matches any
+//! result. `fails` gives the error name, which is the same in all languages.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,17 +20,17 @@ use tokio_real as tokio;
 
 use crate::javascript::{TOOLS, has_node};
 use crate::python::{PACKAGE, has_python, put_together};
-use crate::server::{Server, path, run, told};
+use crate::server::{Server, path, reported, run};
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/clients/cases.json");
 
-/// Keys of the cases, which each language finds as the one before did.
+/// Key prefixes used by the cases. Each language starts from the same state.
 const PREFIXES: [&str; 2] = ["c", "account/c"];
 
 #[test]
 fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = [1, 2, 3].map(|n| folder.path().join(format!("n{n}")));
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = [1, 2, 3].map(|n| directory.path().join(format!("n{n}")));
     let [first, others @ ..] = &dirs;
     let mut servers =
         vec![Server::start(&["node", "--data", path(first), "--init", "--shards", "3"])];
@@ -39,10 +40,10 @@ fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
             .map(|dir| Server::start(&["node", "--data", path(dir), "--join", path(first)])),
     );
     assert_eq!(run(first, &["cluster", "rebalance"]).0, 0, "every replica has arrived");
-    let bank = folder.path().join("bank.wasm");
+    let bank = directory.path().join("bank.wasm");
     std::fs::write(&bank, guests::component("bank")).unwrap();
     assert_eq!(run(first, &["upload", path(&bank), "--name", "bank"]).0, 0);
-    // The ticket of a node that joined last names all of them.
+    // The ticket of the last node to join lists all nodes.
     let ticket = dirs[2].join("ticket");
     let ends = Arc::new(AtomicBool::new(false));
     let kills = std::thread::spawn({
@@ -62,7 +63,8 @@ fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
     let other = |program: &str, args: &[&str]| {
         let mut command = Command::new(program);
         command.args(args).env("PYTHONPATH", packages.path()).env("ASPEN_CASES", CASES);
-        let (code, output, errors) = told(command.env("ASPEN_CONNECT", &ticket).output().unwrap());
+        let (code, output, errors) =
+            reported(command.env("ASPEN_CONNECT", &ticket).output().unwrap());
         assert_eq!(code, 0, "{program}: {output}{errors}");
     };
     if has_python() {
@@ -78,7 +80,7 @@ fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
     assert!(kills > 0);
 }
 
-/// Kills one node after the other, and starts it again; returns how many.
+/// Kills and restarts each node in turn. Returns the number of kills.
 fn kill_in_turn(dirs: &[PathBuf; 3], mut servers: Vec<Server>, ends: &AtomicBool) -> usize {
     let mut kills = 0;
     while !ends.load(Ordering::Relaxed) {
@@ -104,8 +106,8 @@ async fn rust(ticket: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn process_client_of_an_embedded_store_agrees_too() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = aspen_node::open_sharded(folder.path(), 3).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let store = aspen_node::open_sharded(directory.path(), 3).await.unwrap();
     store.client().upload("bank", guests::component("bank")).await.unwrap();
     run_cases(&store.client()).await;
     store.close().await;
@@ -138,7 +140,7 @@ fn json_of(bytes: &[u8]) -> Json {
     String::from_utf8(bytes.to_vec()).unwrap().into()
 }
 
-/// Returns a value as the cases write it: texts and whole numbers.
+/// Converts a value to the notation of the cases: strings and integers.
 fn val_json(val: Option<Val>) -> Json {
     match val {
         None => Json::Null,
@@ -180,7 +182,7 @@ impl Steps {
             }
             "keepAlive" => client.keep_alive(self.lease.unwrap()).await.map(|_| Json::Null)?,
             "revoke" => client.revoke_lease(self.lease.unwrap()).await?.into(),
-            "call" if args[4] == true => self.call(CallKind::CallAcross, args).await?,
+            "call" if args[4] == true => self.call(CallKind::CrossShardCall, args).await?,
             "call" => self.call(CallKind::Call, args).await?,
             "query" => self.call(CallKind::Query(None), args).await?,
             "watch" => {
@@ -258,7 +260,7 @@ impl Steps {
         let called =
             aspen_bindings::call(&self.client, kind, component, function, key.as_bytes(), &vals)
                 .await?;
-        // The packages make an exception of it.
+        // The packages raise this as an exception.
         called
             .value
             .map(val_json)

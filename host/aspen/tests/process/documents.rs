@@ -1,15 +1,14 @@
-//! The shell blocks of the README and of `docs/` run as printed, each page as one script in an empty folder.
+//! Runs the shell blocks in the README and `docs/`, each page as one script in an empty directory.
 //!
-//! A comment behind `aspen get`, `call` and `query` is the output, up to a colon and a space; the output must be the same.
-//! Left out are the lines that build the program, which is built already. The Rust blocks are run by
-//! `tests/documents`.
+//! A comment after `aspen get`, `call` or `query` gives the expected output, up to a colon and a
+//! space. Lines that build the binary are skipped. The Rust blocks are run by `tests/documents`.
 
 use std::path::Path;
 use std::process::Command;
 
 use crate::server::{ASPEN, guests};
 
-/// The beginning of every script: what was started ends with the script.
+/// Prepended to every script to stop background processes on exit.
 pub const PRELUDE: &str = r#"set -e
 trap 'kill $(jobs -p) 2> /dev/null || true; wait' EXIT
 same() { [ "$1" = "$2" ] || { echo "the page says $2, the program $1"; exit 1; }; }
@@ -91,7 +90,7 @@ fn process_runbook_for_a_corrupt_backup_runs_as_printed() {
     drill("corrupt-backup", 1, disaster);
 }
 
-/// The pages that are run are named by hand: here, and in `tests/documents/build.rs`.
+/// The pages to run are listed manually, here and in `tests/documents/build.rs`.
 #[test]
 fn process_documents_with_blocks_are_all_run() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -120,16 +119,16 @@ fn run(page: &str, before: &str) {
     let blocks = text.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap());
     let lines = blocks.flat_map(str::lines).filter(|line| !builds_the_program(line));
     let script: String = lines.map(checked).collect();
-    // Loopback has 16 million addresses: the ports of the pages are free on one of this process's own.
+    // Use a per-process loopback address (there are 16 million) so the documented ports are free.
     let id = std::process::id();
     let own = format!("127.{}.{}.{}", 1 + (id >> 16) % 254, (id >> 8) % 256, 1 + id % 254);
     let script = (before.to_string() + &script).replace("127.0.0.1", &own);
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut bash = Command::new("bash");
-    bash.arg("-c").arg([PRELUDE, &script].concat()).current_dir(folder.path());
+    bash.arg("-c").arg([PRELUDE, &script].concat()).current_dir(directory.path());
     for (name, _) in std::env::vars_os() {
-        // The settings that an outer cargo gives its tests are not those of a reader.
+        // A reader would not have the variables that cargo sets for tests.
         if name.to_string_lossy().starts_with("CARGO") && name != "CARGO_HOME" {
             bash.env_remove(name);
         }
@@ -143,7 +142,7 @@ fn run(page: &str, before: &str) {
     assert!(output.status.success(), "{page}: {}\n{script}", String::from_utf8_lossy(&printed));
 }
 
-/// `make`, `cargo build`, and the search path of what was built.
+/// Matches `make`, `cargo build`, and adding the result to the search path.
 fn builds_the_program(line: &str) -> bool {
     ["make ", "cargo build ", "export PATH="].iter().any(|start| line.starts_with(start))
 }

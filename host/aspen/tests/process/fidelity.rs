@@ -1,4 +1,4 @@
-//! A restore is the cluster at that time, and a backup that passes its checks restores.
+//! A restore reproduces the cluster at a point in time, and a verified backup is restorable.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn refused(node: &Node, args: &[&str], reason: &str) {
     assert!(code != 0 && (output.clone() + &errors).contains(reason), "{args:?}: {output}{errors}");
 }
 
-/// Follows a node until the present can be restored.
+/// Runs a continuous backup until the current state is restorable.
 fn followed(node: &Node, backup: &Path, options: &[&str]) -> Follower {
     let follower = Follower::start(node, backup, options);
     follower.whole();
@@ -63,7 +63,7 @@ fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again
     let backup = root.path().join("backup");
     node.ok(&["put", "k", "saved"]);
     node.ok(&["access", "role", "publisher", "sign:bank"]);
-    node.ok(&["access", "reach", "bank", "account/*"]);
+    node.ok(&["access", "scope", "bank", "account/*"]);
     node.ok(&["backup", path(&backup)]);
     let issued = |dir: &Path| {
         let written: serde_json::Value =
@@ -74,7 +74,7 @@ fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again
         let list: serde_json::Value =
             serde_json::from_str(&ok(dir, &["access", "--json"])).unwrap();
         assert!(list["roles"].to_string().contains("sign:bank"), "{list}");
-        (list["roles"].clone(), list["reaches"].clone())
+        (list["roles"].clone(), list["key_scopes"].clone())
     };
     let mut earlier = vec![issued(&node.dir)];
     for (name, options) in [("first", &[][..]), ("second", &[]), ("third", &["--shards", "1"])] {

@@ -1,4 +1,4 @@
-//! `aspen backup follow`: every moment comes back as it was, whatever ends meanwhile, and a gap is never passed over.
+//! `aspen backup follow`: point-in-time recovery is exact despite crashes, and gaps are detected.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -10,21 +10,21 @@ use aspen_client::{Client, KeyRange, Timestamp, TransactionBuilder};
 use aspen_tests::guests::{component, padded};
 use serde_json::Value as Json;
 
-use crate::backup::{copy, ok, random_moment, read_by_python, records, restored};
+use crate::backup::{copy, ok, random_time, read_by_python, records, restored};
 use crate::restore::with_checksum;
 use crate::server::{aspen, path, run};
 use crate::txn::Node;
 
-/// A process that follows a cluster. It is killed when it is dropped.
+/// A continuous backup process, killed on drop.
 pub struct Follower {
     process: Child,
     lines: Receiver<Json>,
 }
 
 impl Follower {
-    pub fn start(node: &Node, folder: &Path, options: &[&str]) -> Follower {
+    pub fn start(node: &Node, directory: &Path, options: &[&str]) -> Follower {
         let mut command = aspen(&node.dir);
-        command.args(["backup", "follow", path(folder), "--json"]);
+        command.args(["backup", "follow", path(directory), "--json"]);
         if !options.contains(&"--every") {
             command.args(["--every", "100ms"]);
         }
@@ -39,12 +39,12 @@ impl Follower {
         Follower { process, lines }
     }
 
-    /// Waits until everything up to a moment is saved.
+    /// Waits until everything up to `time` is saved.
     pub fn until(&self, time: Timestamp) {
         while self.lines.recv().unwrap()["until"].as_u64().is_none_or(|until| until < time.get()) {}
     }
 
-    /// Waits for a whole backup.
+    /// Waits for a full backup.
     pub fn whole(&self) {
         while self.lines.recv().unwrap()["keys"].is_null() {}
     }
@@ -58,23 +58,23 @@ impl Follower {
 
     /// Kills the process at a random moment, in the background.
     fn kill_within(self, limit_ms: u64) -> JoinHandle<()> {
-        let time = random_moment("follow", limit_ms);
+        let time = random_time("follow", limit_ms);
         spawn(move || {
             std::thread::sleep(time);
             drop(self);
         })
     }
 
-    /// Kills a first run at a random moment, before or after its whole backup. Returns the second run as soon as the
-    /// present can be restored.
-    fn start_after_kill(node: &Node, folder: &Path) -> Follower {
-        // The whole backup begins after a second.
-        Follower::start(node, folder, &[]).kill_within(1_500).join().unwrap();
-        let follower = Follower::start(node, folder, &[]);
+    /// Kills the first run at random, before or after its full backup. Returns the second run once
+    /// the current state is restorable.
+    fn start_after_kill(node: &Node, directory: &Path) -> Follower {
+        // The full backup starts after one second.
+        Follower::start(node, directory, &[]).kill_within(1_500).join().unwrap();
+        let follower = Follower::start(node, directory, &[]);
         for _ in 0..300 {
             let (time, _) = moment(node);
             follower.until(time);
-            if node.run(&["backup", "check", path(folder), "--at", &text(time)]).0 == 0 {
+            if node.run(&["backup", "check", path(directory), "--at", &text(time)]).0 == 0 {
                 return follower;
             }
         }
@@ -89,7 +89,7 @@ impl Drop for Follower {
     }
 }
 
-/// Returns a moment, and what `aspen scan --json` prints as of it.
+/// Returns a timestamp and the output of `aspen scan --json` as of that time.
 pub fn moment(node: &Node) -> (Timestamp, String) {
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     let runtime = tokio_real::runtime::Runtime::new().unwrap();
@@ -107,7 +107,7 @@ pub fn text(time: Timestamp) -> String {
     aspen::print::exact_time(time)
 }
 
-/// Writes in every way that there is, so that each round changes what the ones before wrote.
+/// Performs every kind of write. Each round modifies the data of earlier rounds.
 fn write(node: &Node, round: usize, lease: &str) {
     let runtime = tokio_real::runtime::Runtime::new().unwrap();
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
@@ -124,28 +124,28 @@ fn write(node: &Node, round: usize, lease: &str) {
     node.ok(&["txn", &format!("set a {round}"), &format!("set b {round}"), "delete c"]);
     node.ok(&["delete", &format!("{{1}}/{round}")]);
     node.ok(&["put", "c", "again", "--ttl", "1h"]);
-    // The value stays, and only its lease is another.
+    // Only the lease changes, not the value.
     node.ok(&["put", "held", "x", "--lease", lease]);
     node.ok(&["put", &format!("short{round}"), "x", "--ttl", "300ms"]);
 }
 
-/// The records but those that live for moments: they may end before the restored node is asked.
+/// Filters out short-lived records, which may expire before the restored node is queried.
 fn lasting(records: &str) -> Vec<&str> {
     records.lines().filter(|line| !line.contains(r#""key":"short"#)).collect()
 }
 
 #[test]
-fn process_backup_that_is_followed_has_every_moment() {
+fn process_backup_that_is_followed_has_every_point_in_time() {
     let node = Node::start(3);
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (backup, data) =
-        (folder.path().join("all"), |number| folder.path().join(format!("n{number}")));
+        (directory.path().join("all"), |number| directory.path().join(format!("n{number}")));
     let lease = node.ok(&["lease", "grant", "--key", "held", "2h"]);
     let lease = lease.strip_prefix("lease ").unwrap().split(' ').next().unwrap().to_string();
     write(&node, 0, &lease);
     let mut follower = Some(Follower::start_after_kill(&node, &backup));
     let mut moments = vec![];
-    // Killed at any time, it goes on where it was; the next whole backup makes no gap.
+    // It resumes after a kill at any point, and the next full backup leaves no gap.
     for round in 1..4 {
         let running = follower.take().unwrap_or_else(|| Follower::start(&node, &backup, &[]));
         let killed = running.kill_within(500);
@@ -153,7 +153,7 @@ fn process_backup_that_is_followed_has_every_moment() {
         moments.push(moment(&node));
         killed.join().unwrap();
     }
-    let bank = folder.path().join("bank.wasm");
+    let bank = directory.path().join("bank.wasm");
     std::fs::write(&bank, component("bank")).unwrap();
     node.ok(&["upload", path(&bank), "--name", "bank"]);
     write(&node, 4, &lease);
@@ -167,7 +167,7 @@ fn process_backup_that_is_followed_has_every_moment() {
     follower.until(moments[4].0);
     drop(follower);
 
-    let checked = ok(folder.path(), &["backup", "check", path(&backup)]);
+    let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
     assert!(checked.contains("as of every moment from "), "{checked}");
     for (number, (time, then)) in moments.iter().enumerate() {
         assert_eq!(&read_by_python(&[path(&backup), &time.get().to_string()]), then, "{number}");
@@ -190,12 +190,12 @@ fn process_backup_that_is_followed_has_every_moment() {
     }
 }
 
-/// Between two lists of leases a time to live may begin and end: the key still has it at a moment between.
+/// A TTL may start and expire between two lease listings. A restore to that interval preserves it.
 #[test]
 fn process_backup_that_is_followed_has_what_lived_for_a_moment() {
     let node = Node::start(1);
-    let folder = tempfile::tempdir().unwrap();
-    let (backup, data) = (folder.path().join("all"), folder.path().join("node"));
+    let directory = tempfile::tempdir().unwrap();
+    let (backup, data) = (directory.path().join("all"), directory.path().join("node"));
     let follower = Follower::start(&node, &backup, &["--every", "2s"]);
     follower.whole();
     follower.until(moment(&node).0);
@@ -215,14 +215,14 @@ fn process_backup_that_is_followed_has_what_lived_for_a_moment() {
     assert!(code != 0 && errors.contains("not found"), "{errors}");
 }
 
-/// The list of schedules at the end of the segment lacks one that has run.
+/// The schedule list at the end of the segment omits a schedule that has already run.
 #[test]
 fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() {
     let node = Node::start(1);
     let (bank, backup) = (node.file("bank.wasm"), node.file("all"));
     std::fs::write(&bank, component("bank")).unwrap();
     node.does(&format!("upload {bank} --name bank"));
-    // Until a segment has the schedule before it is due.
+    // Retry until a segment captures the schedule before it is due.
     let due = (1..).find_map(|seconds| {
         let made = node.does(&format!(
             "schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
@@ -242,16 +242,16 @@ fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() 
     assert!(!Node::restore(&format!("{backup} --paused")).does("schedules").contains("opening"));
 }
 
-fn refused(folder: &Path, args: &[&str], reason: &str) {
-    let (code, output, errors) = run(folder, args);
+fn refused(directory: &Path, args: &[&str], reason: &str) {
+    let (code, output, errors) = run(directory, args);
     assert!(code == 1 && output.is_empty() && errors.contains(reason), "{args:?}: {errors}");
 }
 
 #[test]
 fn process_backup_that_is_followed_refuses_what_it_has_not() {
     let node = Node::start(2);
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name);
     let backup = at("all");
     let (before, _) = moment(&node);
     let follower = Follower::start(&node, &backup, &[]);
@@ -267,7 +267,11 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     let restore = |backup: &Path, time: Timestamp, reason: &str| {
         let data = at("never");
         let (backup, data) = (path(backup), path(&data));
-        refused(folder.path(), &["restore", backup, "--data", data, "--to", &text(time)], reason);
+        refused(
+            directory.path(),
+            &["restore", backup, "--data", data, "--to", &text(time)],
+            reason,
+        );
         assert!(!Path::new(data).exists(), "{reason}");
     };
     restore(&backup, before, "it has every moment from");
@@ -278,9 +282,9 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     refuses_foreign_files(&backup, &other);
     std::fs::create_dir(at("mine")).unwrap();
     std::fs::write(at("mine").join("letter"), "dear").unwrap();
-    refused(&node.dir, &["backup", "follow", path(&at("mine"))], "is no followed backup");
+    refused(&node.dir, &["backup", "follow", path(&at("mine"))], "is not a continuous backup");
 
-    // Without one of its segments there is nothing between.
+    // A missing segment leaves a gap.
     let holed = at("holed");
     copy(&backup, &holed);
     let segments = |backup: &Path| -> Vec<PathBuf> {
@@ -296,19 +300,19 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     std::fs::remove_file(changed[1]).unwrap();
     restore(&holed, times[2], "it has every moment from");
 
-    let damaged = at("damaged");
-    copy(&backup, &damaged);
-    let file = damaged
+    let corrupt = at("corrupt");
+    copy(&backup, &corrupt);
+    let file = corrupt
         .join("changes")
         .join(changed[1].with_extension("1.changes.gz").file_name().unwrap());
     let mut bytes = std::fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
-    refused(folder.path(), &["backup", "check", path(&damaged)], path(&file));
+    refused(directory.path(), &["backup", "check", path(&corrupt)], path(&file));
 }
 
-/// Mixes copies of a followed backup with another cluster, and gives a segment another number.
+/// Mixes copies of a continuous backup with another cluster's, and renumbers a segment.
 fn refuses_foreign_files(backup: &Path, other: &Node) {
     let begun = backup.with_file_name("begun");
     copy(&backup.join("base-1"), &begun);
@@ -325,7 +329,7 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
             Json::from("07".repeat(16)),
             "changes of another cluster",
         ),
-        (newest.as_str(), "number", Json::from(0), "is damaged: it is segment 0"),
+        (newest.as_str(), "number", Json::from(0), "is corrupt: it is segment 0"),
     ] {
         let (edited, data) = (backup.with_file_name(field), backup.with_file_name("never"));
         copy(backup, &edited);
@@ -341,12 +345,12 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
 #[test]
 fn process_backup_that_is_encrypted_needs_its_key() {
     let node = Node::start(1);
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name);
     let (key, other) = (at("key"), at("other"));
-    let recipient = ok(folder.path(), &["backup", "new-key", path(&key)]);
-    refused(folder.path(), &["backup", "new-key", path(&key)], "cannot write");
-    ok(folder.path(), &["backup", "new-key", path(&other)]);
+    let recipient = ok(directory.path(), &["backup", "new-key", path(&key)]);
+    refused(directory.path(), &["backup", "new-key", path(&key)], "cannot write");
+    ok(directory.path(), &["backup", "new-key", path(&other)]);
     node.ok(&["put", "secret/place", "under the stone"]);
     let bank = at("bank.wasm");
     std::fs::write(&bank, component("bank")).unwrap();
@@ -362,25 +366,25 @@ fn process_backup_that_is_encrypted_needs_its_key() {
         [(&once, "under the stone"), (&all, "in the well")].iter().enumerate()
     {
         let backup = path(backup);
-        refused(folder.path(), &["backup", "check", backup], "is encrypted: give the file");
+        refused(directory.path(), &["backup", "check", backup], "is encrypted: give the file");
         refused(
-            folder.path(),
+            directory.path(),
             &["backup", "check", backup, "--key-file", path(&other)],
             "cannot decrypt",
         );
-        ok(folder.path(), &["backup", "check", backup, "--key-file", path(&key)]);
+        ok(directory.path(), &["backup", "check", backup, "--key-file", path(&key)]);
         let data = at(&format!("n{number}"));
         let _server = restored(Path::new(backup), &data, &["--key-file", path(&key)]);
         assert_eq!(&ok(&data, &["get", "secret/place"]), value);
         assert!(ok(&data, &["functions"]).contains("hidden-name"));
-        // Neither keys nor names can be read without the key.
+        // Neither keys nor aliases are readable without the encryption key.
         let files = std::process::Command::new("grep").args(["-r", "hidden-name", backup]).output();
         assert_eq!(files.unwrap().status.code(), Some(1));
     }
 }
 
 #[test]
-fn process_backup_that_is_followed_tells_monitoring_how_far_it_is() {
+fn process_backup_that_is_followed_reports_monitoring_how_far_it_is() {
     let node = Node::start(1);
     let file = node.file("backup.prom");
     let follower = Follower::start(&node, Path::new(&node.file("all")), &["--metrics-file", &file]);

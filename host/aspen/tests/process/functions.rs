@@ -1,5 +1,4 @@
-//! Functions as a user of the command line meets them: names that keep their functions, keys of another tag,
-//! faults in words.
+//! Functions on the command line: alias compatibility, keys with another tag, and fault messages.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +8,7 @@ use aspen_tests::guests;
 use crate::server::{Server, path, run};
 use crate::txn::Node;
 
-/// Writes a component that looks at a key in `touch`, and calls itself for ever in the function `deep`.
+/// Writes a component that reads a key in `touch` and recurses forever in `deep`.
 fn component(dir: &Path, deep: &str) -> PathBuf {
     let text = format!(
         r#"(component
@@ -35,11 +34,11 @@ fn component(dir: &Path, deep: &str) -> PathBuf {
 }
 
 #[test]
-fn process_name_keeps_its_functions_unless_told_otherwise() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+fn process_name_keeps_its_functions_unless_forced() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
-    let [first, second] = ["deep", "deeper"].map(|name| component(folder.path(), name));
+    let [first, second] = ["deep", "deeper"].map(|name| component(directory.path(), name));
     let ok = |args: &[&str]| {
         let (code, _, errors) = run(&dir, args);
         assert_eq!(code, 0, "{args:?}: {errors}");
@@ -61,7 +60,7 @@ fn process_name_keeps_its_functions_unless_told_otherwise() {
     server.interrupt();
 }
 
-/// The name `f` points to the component of `g`, and has pointed to that in `file`.
+/// The alias `f` points to the component of `g`, and previously pointed to the one in `file`.
 fn writing_commands_print_json(dir: &Path, file: &Path) {
     let json = |args: &[&str]| {
         let (code, output, errors) = run(dir, &[args, &["--json"]].concat());
@@ -87,11 +86,11 @@ fn writing_commands_print_json(dir: &Path, file: &Path) {
 }
 
 #[test]
-fn process_fault_is_told_in_words_and_counted_by_itself() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+fn process_fault_is_reported_in_words_and_counted_by_itself() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
-    let file = component(folder.path(), "deep");
+    let file = component(directory.path(), "deep");
     for name in ["f", "g"] {
         assert_eq!(run(&dir, &["upload", path(&file), "--name", name]).0, 0);
     }
@@ -108,11 +107,11 @@ fn process_fault_is_told_in_words_and_counted_by_itself() {
 
 #[test]
 fn process_dev_refuses_calls_with_keys_of_several_tags() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("cluster");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("cluster");
     // On one shard every call would work by luck.
     let server = Server::start(&["dev", path(&dir), "--shards", "1"]);
-    let file = component(folder.path(), "deep");
+    let file = component(directory.path(), "deep");
     assert_eq!(run(&dir, &["upload", path(&file), "--name", "f"]).0, 0);
     let call = |command: &[&str], key: &str| run(&dir, &[command, &["--key", key]].concat());
     let touch = ["call", "f", "touch", "{a}/1"];
@@ -132,9 +131,9 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
     assert!(refused.contains("was made with 3 replicas, not 5"), "{refused}");
 }
 
-/// Calls are made again on the keys as they were: on those of now, an account could not be opened a second time.
+/// Calls replay against historical state. On current state, reopening an account would fail.
 #[test]
-fn process_dry_run_makes_the_calls_of_the_past_again() {
+fn process_dry_run_makes_the_past_calls_again() {
     let node = Node::start(1);
     let file = node.dir.join("component.wasm");
     let upload = |bytes: &[u8], name: &str| {
@@ -192,7 +191,7 @@ fn process_dry_run_makes_the_calls_of_the_past_again() {
     refuses_dry_runs(&node, ComponentHash::of(&bank));
 }
 
-/// Asks for calls that cannot be made again: of no component, of no call, of the future, and forgotten ones.
+/// Requests impossible replays: unknown component, no call, future calls and expired calls.
 fn refuses_dry_runs(node: &Node, component: ComponentHash) {
     let (code, _, errors) = node.run(&["dry-run", "bank", "--component", "nobody"]);
     assert!(code != 0 && errors.contains("nobody"), "{errors}");
@@ -202,7 +201,7 @@ fn refuses_dry_runs(node: &Node, component: ComponentHash) {
             (put, format!("revision {put} is of no call whose arguments are kept")),
             (put.next(), format!("nothing came after {put} yet")),
         ] {
-            let refused = client.rehearse(ShardId::new(0), revision, component).await;
+            let refused = client.replay_call(ShardId::new(0), revision, component).await;
             assert_eq!(refused.err().map(|error| error.to_string()), Some(want));
         }
     });

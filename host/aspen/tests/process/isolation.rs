@@ -57,21 +57,21 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     node.does("access rotate ada --finish");
     assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (1, 0));
     node.fails("access rotate founder --overlap 0s", 1, "nobody takes their own permissions");
-    let founder = node.does("access rotate founder");
-    assert_eq!(with(&founder, "access rotate founder --finish").0, 0);
+    let initial_admin = node.does("access rotate founder");
+    assert_eq!(with(&initial_admin, "access rotate founder --finish").0, 0);
     assert_eq!(node.run(&["get", "code"]).0, 1, "the first ticket is revoked");
 
     assert!(with(&new, "access holdings").2.contains("permission admin"));
-    let held: Json = with(&founder, "access holdings --json").1.parse().unwrap();
+    let held: Json = with(&initial_admin, "access holdings --json").1.parse().unwrap();
     let ada = held.as_array().unwrap().iter().find(|row| row["principal"] == "ada").unwrap();
     assert_eq!((&ada["leases"], &ada["sessions"]), (&1.into(), &1.into()));
-    assert_eq!(with(&founder, "access release nobody").0, 4);
-    assert_eq!(with(&founder, "access remove ada").0, 0);
-    assert!(with(&founder, "access release ada").2.contains("1 leases stay"));
-    assert_eq!(with(&founder, "get code").0, 0);
-    assert!(with(&founder, "access release ada --leases").1.ends_with("1 leases"));
+    assert_eq!(with(&initial_admin, "access release nobody").0, 4);
+    assert_eq!(with(&initial_admin, "access remove ada").0, 0);
+    assert!(with(&initial_admin, "access release ada").2.contains("1 leases stay"));
+    assert_eq!(with(&initial_admin, "get code").0, 0);
+    assert!(with(&initial_admin, "access release ada --leases").1.ends_with("1 leases"));
     let begun = Instant::now();
-    while with(&founder, "get code").0 != 4 {
+    while with(&initial_admin, "get code").0 != 4 {
         assert!(begun.elapsed() < Duration::from_secs(60), "the key stays");
     }
 }

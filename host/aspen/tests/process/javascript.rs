@@ -1,4 +1,4 @@
-//! The package for Node.js: its own tests (`host/clients/node/tests`) against a cluster of this program.
+//! Runs the Node.js package's tests (`host/clients/node/tests`) against a real cluster.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use aspen_tests::guests;
 
 use crate::python::{put_together, run_shop};
-use crate::server::{is_here, path, told};
+use crate::server::{is_here, path, reported};
 use crate::txn::Node;
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/node");
@@ -38,7 +38,7 @@ fn process_javascript_package_passes_its_tests() {
     let mut command = Command::new("node");
     command.args(["--test", "tests/aspen.test.js", "tests/store.test.js"]).current_dir(&package);
     command.env("ASPEN_CONNECT", &node.dir).env("ASPEN_COMPONENTS", &node.dir);
-    let (code, output, errors) = told(command.output().unwrap());
+    let (code, output, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
     if is_here(Path::new(TOOLS).join("express").exists(), "express, see `make language-toolchains`")
     {
@@ -68,11 +68,11 @@ fn process_javascript_package_passes_its_tests() {
     }
 }
 
-/// Runs the compiler of TypeScript in a folder.
-fn check_types(folder: &Path, args: &[&str]) {
+/// Runs the TypeScript compiler in a directory.
+fn check_types(directory: &Path, args: &[&str]) {
     let mut command = Command::new(Path::new(TOOLS).join(".bin/tsc"));
     command.args(args).args(["--typeRoots", &format!("{TOOLS}/@types")]);
-    let (code, output, errors) = told(command.current_dir(folder).output().unwrap());
+    let (code, output, errors) = reported(command.current_dir(directory).output().unwrap());
     assert_eq!(code, 0, "{args:?}: {output}{errors}");
 }
 
@@ -86,10 +86,11 @@ fn process_javascript_package_has_types_that_are_right() {
     check(&["-p", ".", "--outDir", path(types.path())]);
     for file in std::fs::read_dir(&types).unwrap() {
         let name = file.unwrap().file_name();
-        let read = |folder: &Path| std::fs::read_to_string(folder.join(&name)).unwrap_or_default();
+        let read =
+            |directory: &Path| std::fs::read_to_string(directory.join(&name)).unwrap_or_default();
         let kept = Path::new(PACKAGE).join("types");
         assert!(read(types.path()) == read(&kept), "{name:?} is old: run tsc in {PACKAGE}");
     }
-    // What programs see of them: the tests, and calls that must not pass.
+    // Check the types as applications use them: the tests, and calls that must not compile.
     check(&["-p", "tests"]);
 }

@@ -1,7 +1,7 @@
-//! The `aspen` program as a user meets it: the output and exit codes of its commands, and servers that
-//! are killed or have no room on their disk.
+//! End-to-end tests of the `aspen` binary: command output, exit codes, and servers that are killed
+//! or run out of disk space.
 //!
-//! `server` has the processes; the rest is one file per group of commands.
+//! `server` manages the processes; every other file covers one group of commands.
 
 #![allow(
     clippy::unwrap_used,
@@ -19,7 +19,7 @@ mod conformance;
 mod documents;
 mod fidelity;
 mod follow;
-mod folder;
+mod directory;
 mod functions;
 mod isolation;
 mod javascript;

@@ -1,5 +1,5 @@
-//! The figures of nodes, read by the programs that read them in production: `promtool` and node_exporter, from Debian's
-//! packages (`make monitoring-tools`). Each misses faults that the other finds.
+//! Checks node metrics with the tools that read them in production: Debian's `promtool` and
+//! node_exporter (`make monitoring-tools`). Each finds errors that the other misses.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use aspen_tests::guests;
 use serde_json::Value as Json;
 
-use crate::server::{Server, path, run, told};
+use crate::server::{Server, path, reported, run};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/monitoring");
 
-/// True if a program of Debian's packages is here; else its part of the test is left out.
+/// Returns true if a tool is installed; otherwise its part of the test is skipped.
 pub fn has(program: &str) -> bool {
     let found = Command::new(program).arg("--version").output().is_ok();
     if !found {
@@ -26,7 +26,7 @@ pub fn has(program: &str) -> bool {
     found
 }
 
-/// Runs `promtool`, which must be content.
+/// Runs `promtool` and asserts success.
 fn promtool(args: &[&str], input: &str) {
     let mut command = Command::new("promtool");
     command.args(args).current_dir(MONITORING);
@@ -37,11 +37,11 @@ fn promtool(args: &[&str], input: &str) {
         .spawn()
         .unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    let (code, output, errors) = told(child.wait_with_output().unwrap());
+    let (code, output, errors) = reported(child.wait_with_output().unwrap());
     assert_eq!(code, 0, "{args:?}: {output}{errors}");
 }
 
-/// The names of families in a text of figures.
+/// Returns the metric family names in `text`.
 fn families(text: &str) -> BTreeSet<&str> {
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     types.map(|line| line.split(' ').next().unwrap()).collect()
@@ -49,8 +49,9 @@ fn families(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
-    let folder = tempfile::tempdir().unwrap();
-    let (dir, file) = (folder.path().join("node"), folder.path().join("collected/aspen.prom"));
+    let directory = tempfile::tempdir().unwrap();
+    let (dir, file) =
+        (directory.path().join("node"), directory.path().join("collected/aspen.prom"));
     std::fs::create_dir(file.parent().unwrap()).unwrap();
     let args =
         ["node", "--init", "--shards", "2", "--data", path(&dir), "--metrics-file", path(&file)];
@@ -60,7 +61,7 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
         assert_eq!(code, 0, "{args:?}: {errors}");
         output
     };
-    let bank = folder.path().join("bank.wasm");
+    let bank = directory.path().join("bank.wasm");
     std::fs::write(&bank, guests::component("bank")).unwrap();
     ok(&["upload", path(&bank), "--name", "bank"]);
     ok(&["call", "bank", "open", "--key", "account/ada", "ada", "100"]);
@@ -95,14 +96,14 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
     assert!(!file.exists(), "a node that has stopped leaves no figures");
 }
 
-/// Lets node_exporter read the files of a folder, as a machine's monitoring does.
-fn collect(folder: &Path) {
+/// Has node_exporter collect the files in a directory, as it would in production.
+fn collect(directory: &Path) {
     // A port that was free just now.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut exporter = Command::new("prometheus-node-exporter");
     exporter.args(["--collector.disable-defaults", "--collector.textfile"]);
     exporter.arg(format!("--web.listen-address={port}"));
-    exporter.arg(format!("--collector.textfile.directory={}", folder.display()));
+    exporter.arg(format!("--collector.textfile.directory={}", directory.display()));
     let mut exporter = exporter.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let end = Instant::now() + PATIENCE;
     let scraped = loop {
@@ -123,11 +124,11 @@ fn collect(folder: &Path) {
     assert!(scraped.contains("aspen_build_info{node=\"1\""), "{scraped}");
 }
 
-/// A rule or a panel about figures that do not exist would be silent for ever.
+/// A rule or panel that refers to a nonexistent metric would fail silently.
 #[test]
 fn process_metrics_of_alerts_and_dashboard_exist() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);
     let text = aspen::metrics::text_of_backup(Default::default())
         + &aspen::metrics::text_of_checks([("quorum", 0)].into_iter())

@@ -1,19 +1,19 @@
-//! The work of an operator: looking into a stopped node's folder, putting a node in another one's place, finding slow requests.
+//! Operator tasks: inspecting a stopped node's directory, replacing a node, finding slow requests.
 
 use std::process::Command;
 
 use serde_json::Value as Json;
 
-use crate::server::{ASPEN, Server, path, run, told};
+use crate::server::{ASPEN, Server, path, reported, run};
 
-fn doctor(folder: &std::path::Path) -> (i32, String, String) {
-    told(Command::new(ASPEN).arg("doctor").arg(folder).output().unwrap())
+fn doctor(directory: &std::path::Path) -> (i32, String, String) {
+    reported(Command::new(ASPEN).arg("doctor").arg(directory).output().unwrap())
 }
 
 #[test]
 fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("n1");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("n1");
     let node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
     let before = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     assert_eq!(run(&dir, &["put", "a", "right"]).0, 0);
@@ -33,7 +33,7 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     let (code, _, errors) = doctor(&dir);
     let expect = "the checksum of a row is wrong: the next start rebuilds the state";
     assert!(code == 1 && errors.contains(expect), "{errors}");
-    // A stop that was not clean: the start looks for damage.
+    // After an unclean shutdown, startup checks for corruption.
     std::fs::write(dir.join("shard-0/state.open"), "").unwrap();
     let node = Server::start(&["node", "--data", path(&dir)]);
     assert_eq!(run(&dir, &["get", "a"]), (0, "right".into(), String::new()));
@@ -44,37 +44,43 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     std::fs::write(dir.join("log.redb"), &log[..log.len() / 2]).unwrap();
     let (code, _, errors) = doctor(&dir);
     assert!(code == 1 && errors.contains("remove this node from the cluster"), "{errors}");
-    assert_eq!(doctor(folder.path()).0, 4);
+    assert_eq!(doctor(directory.path()).0, 4);
 }
 
 #[test]
 fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
-    let folder = tempfile::tempdir().unwrap();
-    let (dir, backup) = (folder.path().join("n1"), folder.path().join("backup"));
+    let directory = tempfile::tempdir().unwrap();
+    let (dir, backup) = (directory.path().join("n1"), directory.path().join("backup"));
     let node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "2"]);
     assert_eq!(run(&dir, &["backup", path(&backup)]).0, 0);
-    let (code, told, errors) = run(&dir, &["doctor", "--backup", path(&backup)]);
-    assert_eq!((code, &errors[..]), (0, ""), "{told}");
-    assert!(told.starts_with("all is well: nodes 1, shards 2\n"), "{told}");
-    assert!(told.contains("\nadvice: one node: ") && !told.contains("paused"), "{told}");
-    assert!(told.contains("\nadvice: every ticket may do everything"), "{told}");
-    let (code, told, _) = run(&dir, &["doctor", "--json", "--backup", path(folder.path())]);
-    let told: serde_json::Value = serde_json::from_str(&told).unwrap();
+    let (code, reported, errors) = run(&dir, &["doctor", "--backup", path(&backup)]);
+    assert_eq!((code, &errors[..]), (0, ""), "{reported}");
+    assert!(reported.starts_with("all is well: nodes 1, shards 2\n"), "{reported}");
+    assert!(
+        reported.contains("\nadvice: one node: ") && !reported.contains("paused"),
+        "{reported}"
+    );
+    assert!(reported.contains("\nadvice: every ticket may do everything"), "{reported}");
+    let (code, reported, _) = run(&dir, &["doctor", "--json", "--backup", path(directory.path())]);
+    let reported: serde_json::Value = serde_json::from_str(&reported).unwrap();
     assert_eq!(code, 1);
-    assert!(told["problems"][0].as_str().unwrap().contains("no complete backup"), "{told}");
+    assert!(
+        reported["problems"][0].as_str().unwrap().contains("not a complete backup"),
+        "{reported}"
+    );
     node.interrupt();
-    // Nobody answers: exit code as of every command.
+    // No node responds: the exit code is the same as for any other command.
     assert_eq!(
         run(&dir, &["--timeout", "1", "doctor"]).0,
         run(&dir, &["--timeout", "1", "status"]).0
     );
 }
 
-/// Before, a node with many shards did not start again where a process may have 1,024 files open at first.
+/// A node with many shards must restart even with a soft limit of 1,024 open files.
 #[test]
 fn process_node_opens_as_many_files_as_its_shards_need() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("n1");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("n1");
     let start = |more: &[&str]| {
         let mut shell = Command::new("sh");
         shell.args(["-c", r#"ulimit -Sn 64 && exec "$0" "$@""#, ASPEN, "node", "--data"]);
@@ -88,8 +94,8 @@ fn process_node_opens_as_many_files_as_its_shards_need() {
 
 #[test]
 fn process_new_node_takes_the_place_of_a_lost_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let [first, second, third, fourth] = ["n1", "n2", "n3", "n4"].map(|n| folder.path().join(n));
+    let directory = tempfile::tempdir().unwrap();
+    let [first, second, third, fourth] = ["n1", "n2", "n3", "n4"].map(|n| directory.path().join(n));
     let _first = Server::start(&["node", "--data", path(&first), "--init", "--shards", "2"]);
     let _second = Server::start(&["node", "--data", path(&second), "--join", path(&first)]);
     let lost = Server::start(&["node", "--data", path(&third), "--join", path(&first)]);
@@ -100,7 +106,7 @@ fn process_new_node_takes_the_place_of_a_lost_one() {
     let join = ["node", "--data", path(&fourth), "--join", path(&first), "--replace"];
     let unknown = Command::new(ASPEN).args(join).arg("9").output().unwrap();
     let expect = "aspen: the cluster has no node n9 to replace";
-    assert_eq!(told(unknown), (4, String::new(), expect.into()));
+    assert_eq!(reported(unknown), (4, String::new(), expect.into()));
     assert!(!fourth.exists());
     let join = [&join[..], &["3"]].concat();
     let new = Server::start(&join);
@@ -115,8 +121,8 @@ fn process_new_node_takes_the_place_of_a_lost_one() {
 
 #[test]
 fn process_slow_requests_are_logged_with_the_places_of_their_time() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("n1");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("n1");
     let data = ["node", "--data", path(&dir), "--init", "--shards", "1", "--slow", "0"];
     let node = Server::start(&data);
     assert_eq!(run(&dir, &["put", "a", "1"]).0, 0);
@@ -130,14 +136,14 @@ fn process_slow_requests_are_logged_with_the_places_of_their_time() {
 
 #[test]
 fn process_request_has_one_id_from_the_client_to_apply() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("n1");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("n1");
     let log = ["--log", "aspen::request=debug", "--log-format", "json"];
     let data = ["node", "--data", path(&dir), "--init", "--shards", "1"];
     let node = Server::start(&[&log[..], &data].concat());
-    let (code, _, told) = run(&dir, &[&log[..], &["put", "a", "1"]].concat());
-    assert_eq!(code, 0, "{told}");
-    let sent = told.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
+    let (code, _, reported) = run(&dir, &[&log[..], &["put", "a", "1"]].concat());
+    assert_eq!(code, 0, "{reported}");
+    let sent = reported.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
     let sent = sent.map(|event| event["fields"].clone()).next_back().unwrap();
     assert_eq!((&sent["message"], &sent["shard"]), (&"sends a write".into(), &"s0".into()));
     let events = node.end();
@@ -151,11 +157,12 @@ fn process_request_has_one_id_from_the_client_to_apply() {
 
 #[test]
 fn process_files_that_cannot_be_written_are_refused_before_anything_is_done() {
-    let folder = tempfile::tempdir().unwrap();
-    let [dir, note, nowhere] = ["n1", "note", "none/file"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().unwrap();
+    let [dir, note, nowhere] = ["n1", "note", "none/file"].map(|name| directory.path().join(name));
     std::fs::write(&note, "precious").unwrap();
     let init = ["node", "--data", path(&dir), "--init", "--shards", "1", "--metrics-file"];
-    for (file, expect) in [(&note, "something else in it"), (&nowhere, "folder does not exist")] {
+    for (file, expect) in [(&note, "something else in it"), (&nowhere, "directory does not exist")]
+    {
         let refused = Server::try_start(&[&init[..], &[path(file)]].concat()).err();
         assert!(refused.is_some_and(|errors| errors.contains(expect)));
     }
@@ -164,21 +171,21 @@ fn process_files_that_cannot_be_written_are_refused_before_anything_is_done() {
     assert_eq!(run(&dir, &["access", "role", "till", "read"]).0, 0);
     let add = ["access", "add", "t1", "--role", "till", "--ticket", path(&nowhere)];
     let (code, output, errors) = run(&dir, &add);
-    assert!(code == 1 && output.is_empty() && errors.contains("is no folder"), "{errors}");
+    assert!(code == 1 && output.is_empty() && errors.contains("is not a directory"), "{errors}");
     assert!(!run(&dir, &["access"]).1.contains("t1"));
 }
 
 #[test]
 fn process_status_of_a_client_over_its_budget_invents_no_outage() {
-    let folder = tempfile::tempdir().unwrap();
-    let [dir, ticket] = ["n1", "ticket"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().unwrap();
+    let [dir, ticket] = ["n1", "ticket"].map(|name| directory.path().join(name));
     let _node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
     assert_eq!(run(&dir, &["access", "role", "watcher", "observe"]).0, 0);
     let add = ["access", "add", "mon", "--role", "watcher", "--budget", "1", "--ticket"];
     assert_eq!(run(&dir, &[&add[..], &[path(&ticket)]].concat()).0, 0);
     for _ in 0..3 {
         let (code, status, errors) = run(&ticket, &["--timeout", "2s", "status"]);
-        let is_told = code == 0 || errors.contains("budget") || errors.contains("gave up");
-        assert!(is_told && !status.contains("majority"), "{code} {status} {errors}");
+        let is_reported = code == 0 || errors.contains("budget") || errors.contains("gave up");
+        assert!(is_reported && !status.contains("majority"), "{code} {status} {errors}");
     }
 }

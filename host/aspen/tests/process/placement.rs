@@ -1,4 +1,4 @@
-//! `aspen cluster`: nodes that come and go, replicas that move.
+//! `aspen cluster`: adding and removing nodes, and moving replicas.
 
 use std::path::Path;
 
@@ -13,15 +13,15 @@ fn json(dir: &Path, args: &[&str]) -> Json {
     serde_json::from_str(&output).unwrap()
 }
 
-/// The numbers of the nodes, in the output of `aspen cluster status` for a shard.
+/// Returns a shard's node ids from the output of `aspen cluster status`.
 fn nodes(replicas: &Json) -> Vec<u64> {
     replicas.as_array().unwrap().iter().map(|node| node.as_u64().unwrap()).collect()
 }
 
 #[test]
 fn process_placement_is_changed_by_command() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = [1, 2, 3, 4].map(|n| folder.path().join(format!("n{n}")));
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = [1, 2, 3, 4].map(|n| directory.path().join(format!("n{n}")));
     let first = &dirs[0];
     let init = ["node", "--data", path(first), "--init", "--shards", "4"];
     let mut servers = vec![Server::start(&init)];
@@ -39,7 +39,7 @@ fn process_placement_is_changed_by_command() {
     let even = [["n1", "3", "in"], ["n2", "3", "in"], ["n3", "3", "in"], ["n4", "3", "in"]];
     assert_eq!(rows, even, "{output}");
 
-    // One replica moves from where it is to the node that has none of its shard.
+    // Move a replica to the node that does not host its shard.
     let status = json(first, &["cluster", "status"]);
     assert_eq!((&status["factor"], &status["settled"]), (&Json::from(3), &Json::from(true)));
     let before = nodes(&status["shards"][0]["replicas"]);
@@ -54,13 +54,13 @@ fn process_placement_is_changed_by_command() {
     let status = json(first, &["cluster", "status"]);
     assert_eq!(nodes(&status["shards"][0]["replicas"]), after);
 
-    // A node goes; asking twice is asking once.
+    // Removing a node is idempotent.
     let (code, output, notice) = run(first, &["cluster", "remove-node", "4", "--no-wait"]);
     assert_eq!((code, &output[..]), (0, "node n4 is on its way out"));
     assert!(notice.contains("ticket will pause") && notice.lines().count() == 1, "{notice}");
     let (code, output, errors) = run(first, &["cluster", "remove-node", "4"]);
     let gone = "node n4 is no longer a member; its process can be stopped";
-    // The first may have been quick.
+    // The first removal may already have finished.
     let is_known =
         (code, &output[..]) == (0, gone) || (code, &errors[..]) == (4, "aspen: not found: node n4");
     assert!(is_known, "{code} {output} {errors}");
@@ -79,8 +79,8 @@ fn process_placement_is_changed_by_command() {
 
 #[test]
 fn process_placement_that_cannot_be_is_refused_by_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("n1");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("n1");
     let init = ["node", "--data", path(&dir), "--init", "--shards", "4"];
     let _server = Server::start(&init);
     let refused = |args: &[&str], code: i32, why: &str| {
@@ -96,5 +96,8 @@ fn process_placement_that_cannot_be_is_refused_by_name() {
         "aspen: n1 is the only node; removing it would end the cluster",
     );
     let (code, _, errors) = run(&dir, &["cluster", "add-node", "there"]);
-    assert!(code == 2 && errors.contains("is no node address (hex@host:port)"), "{code} {errors}");
+    assert!(
+        code == 2 && errors.contains("is not a node address (hex@host:port)"),
+        "{code} {errors}"
+    );
 }

@@ -1,11 +1,11 @@
-//! The Python package: its own tests (`host/clients/python/tests`) against a cluster of this program.
+//! Runs the Python package's tests (`host/clients/python/tests`) against a real cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use aspen_tests::guests;
 
-use crate::server::{ASPEN, is_here, path, told};
+use crate::server::{ASPEN, is_here, path, reported};
 use crate::txn::Node;
 
 pub const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python");
@@ -19,13 +19,13 @@ pub fn has_python() -> bool {
     is_here(found.is_ok_and(|status| status.success()), "Python 3.10 or later")
 }
 
-/// Runs a program of Python, which must succeed.
+/// Runs a Python program and asserts success.
 fn python(args: &[&str], packages: &Path, ticket: &Path) {
     let mut command = Command::new("python3");
     command.args(args).current_dir(PACKAGE);
     command.env("PYTHONPATH", packages).env("ASPEN_CONNECT", ticket);
     command.env("ASPEN_COMPONENTS", ticket);
-    let (code, output, errors) = told(command.output().unwrap());
+    let (code, output, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{args:?}: {output}{errors}");
 }
 
@@ -52,12 +52,12 @@ fn process_python_package_passes_its_tests() {
     }
 }
 
-/// Puts the packages of all languages into a folder, with the libraries that cargo has built for this test.
-pub fn put_together(folder: &Path) {
+/// Assembles all language packages in a directory, using the libraries built for this test.
+pub fn put_together(directory: &Path) {
     let script = Path::new(PACKAGE).join("../put-together.sh");
     let built = PathBuf::from(ASPEN).with_file_name("deps");
     let (code, _, errors) =
-        told(Command::new("sh").arg(script).arg(built).arg(folder).output().unwrap());
+        reported(Command::new("sh").arg(script).arg(built).arg(directory).output().unwrap());
     assert_eq!(code, 0, "{errors}");
 }
 
@@ -67,7 +67,7 @@ pub fn run_shop(language: &str, ticket: &Path, env: &[(&str, PathBuf)]) {
     let mut command = Command::new("sh");
     command.arg(script).arg(language).env("ASPEN", ASPEN).env("ASPEN_CONNECT", ticket);
     let env = env.iter().map(|(name, value)| (name, value));
-    let (code, output, errors) = told(command.envs(env).output().unwrap());
+    let (code, output, errors) = reported(command.envs(env).output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
 }
 
@@ -88,14 +88,14 @@ fn process_python_package_has_types_that_are_right() {
         shop,
     ]);
     let (code, output, errors) =
-        told(command.current_dir(PACKAGE).env("MYPYPATH", "python").output().unwrap());
+        reported(command.current_dir(PACKAGE).env("MYPYPATH", "python").output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
-    // The types that editors show. Its settings are in pyproject.toml.
+    // Check the type hints. Pyright is configured in pyproject.toml.
     let pyright = Path::new(crate::javascript::TOOLS).join(".bin/pyright");
     if is_here(pyright.exists(), "pyright, see `make language-toolchains`") {
         let mut command = Command::new(pyright);
         command.args(["python/aspen", "tests"]).current_dir(PACKAGE);
-        let (code, output, errors) = told(command.output().unwrap());
+        let (code, output, errors) = reported(command.output().unwrap());
         assert_eq!(code, 0, "{output}{errors}");
     }
 }

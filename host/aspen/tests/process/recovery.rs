@@ -1,4 +1,4 @@
-//! `aspen backup from-node`: a cluster that has lost its quorum comes back from the disks that are left.
+//! `aspen backup from-node`: quorum-loss recovery from the surviving disks.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -53,14 +53,14 @@ pub fn cluster(dirs: &[PathBuf], shards: &str, replicas: &str) -> Vec<Server> {
 
 #[test]
 fn process_cluster_without_its_majority_comes_back_from_one_node() {
-    let (folder, dirs) = directories(3);
+    let (directory, dirs) = directories(3);
     let servers = cluster(&dirs, "2", "3");
     let (first, third) = (&dirs[0], &dirs[2]);
-    // With an access list the data are read as well: whoever has the disk has everything.
+    // An access list does not prevent this: disk access exposes all data.
     ok(first, &["access", "role", "reader", "read"]);
     let before = records(first);
     ok(third, &["scan", "--json", "--limit", "0"]);
-    let backup = folder.path().join("backup");
+    let backup = directory.path().join("backup");
     let busy = run(first, &["backup", "from-node", path(third), path(&backup)]);
     assert!(busy.0 == 1 && busy.2.contains("in use"), "{busy:?}");
     until_healthy(first);
@@ -78,17 +78,17 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
     let inside = run(third, &["backup", "from-node", path(third), path(&third.join("backup"))]);
     assert!(inside.0 == 1 && inside.2.contains("outside of the nodes"), "{inside:?}");
     assert!(!third.join("backup").exists());
-    let (code, told, errors) = run(third, &["backup", "from-node", path(third), path(&backup)]);
-    assert!(code == 0 && told.starts_with("saved: 21 keys, "), "{told}{errors}");
+    let (code, reported, errors) = run(third, &["backup", "from-node", path(third), path(&backup)]);
+    assert!(code == 0 && reported.starts_with("saved: 21 keys, "), "{reported}{errors}");
     assert!(files() == untouched, "it may be the last copy");
-    // A backup of another node must not go on where this one ended.
+    // A backup of another node must not resume this one.
     let again = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
     assert!(errors.contains("s1 is from n3: writes since"), "{errors}");
     let left: Vec<_> =
-        folder.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
+        directory.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
     assert_eq!(left.len(), 2, "the copy is gone: {left:?}");
-    let new = folder.path().join("new");
+    let new = directory.path().join("new");
     let _server = restored(&backup, &new, &[]);
     assert_eq!(records(&new), before);
     ok(&new, &["put", "k1", "again"]);
@@ -97,22 +97,22 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
 
 #[test]
 fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
-    let (folder, dirs) = directories(3);
+    let (directory, dirs) = directories(3);
     let servers = cluster(&dirs, "2", "1");
     servers.into_iter().for_each(Server::interrupt);
     let refused = |data: &Path, want: &str| {
-        let backup = folder.path().join("backup");
+        let backup = directory.path().join("backup");
         let (code, _, errors) = run(data, &["backup", "from-node", path(data), path(&backup)]);
         assert!(code == 1 && errors.contains(want), "{code} {errors}");
     };
     let held = |dir: &&PathBuf| dir.join("shard-0").exists() != dir.join("shard-1").exists();
-    let (one, part) = (dirs.iter().find(held).unwrap(), folder.path().join("part"));
+    let (one, part) = (dirs.iter().find(held).unwrap(), directory.path().join("part"));
     refused(one, "--allow-missing-shards");
     let saved =
         run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
     assert!(saved.0 == 0 && saved.2.contains("all keys and schedules of s"), "{saved:?}");
-    refused(&folder.path().join("none"), "holds no Aspen node");
-    // A log that was cut to nothing is lost: with a new one the node could vote twice.
+    refused(&directory.path().join("none"), "holds no Aspen node");
+    // An empty log file counts as lost: with a new log, the node could vote twice.
     std::fs::write(dirs[0].join("log.redb"), "").unwrap();
     refused(&dirs[0], "keep the directory, and continue without it");
     let started = Server::try_start(&["node", "--data", path(&dirs[0])]);

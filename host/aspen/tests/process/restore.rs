@@ -1,4 +1,5 @@
-//! A new cluster of old data: its records hash, its paused schedules and consumers, and imports that are whole or do not serve.
+//! Restored clusters: the records hash, paused schedules and consumers, and incomplete imports,
+//! which must not serve.
 
 use std::io::Write;
 use std::path::Path;
@@ -44,11 +45,11 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
 
     let file = node.file("backup/manifest.json");
     let good: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
-    // Each file is as its checksum says, and the whole is not.
+    // Each file matches its checksum, but the backup as a whole is inconsistent.
     let [mut other, mut short, mut newer, mut twice] = [(); 4].map(|()| good.clone());
     other["content"]["1"]["hash"] = json!("07".repeat(32));
     short["content"].as_object_mut().unwrap().remove("1");
-    newer["form"] = json!(99);
+    newer["format"] = json!(99);
     // Each file of records is listed twice.
     for shard in twice["content"].as_object_mut().unwrap().values_mut() {
         let part = shard["records"][0].clone();
@@ -61,9 +62,9 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
     for (manifest, words) in [
         (other, "shard 1 have another hash"),
         (short, "it lacks shard 1"),
-        (newer, "has form 99, this program reads form 1"),
-        (json!("no manifest"), "manifest.json is damaged: invalid type"),
-        (json!({ "form": 1 }), "manifest.json is damaged: missing field"),
+        (newer, "has format 99, this binary reads format 1"),
+        (json!("no manifest"), "manifest.json is corrupt: invalid type"),
+        (json!({ "format": 1 }), "manifest.json is corrupt: missing field"),
     ] {
         std::fs::write(&file, with_checksum(manifest)).unwrap();
         node.fails(&format!("backup check {backup}"), 1, words);
@@ -87,21 +88,21 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
 
     let new = Node::restore(&format!("{backup} --paused")).crash();
     let has_run = |name: &str| while new.does("schedules").contains(name) {};
-    // Schedules of a shard run in order of their times.
+    // A shard's schedules run in order of due time.
     new.does("schedule later --in 1ms bank balance ada --key account/ada");
     has_run("later");
     new.fails("get account/ada", 4, "not found");
     assert!(new.does("schedules --json").contains(r#""paused":true"#));
-    let told = new.run(&["doctor"]).1;
-    assert!(told.contains("paused schedules: opening: `aspen unpause`"), "{told}");
-    assert_eq!(new.does("unpause"), "schedule opening goes on");
+    let reported = new.run(&["doctor"]).1;
+    assert!(reported.contains("paused schedules: opening: `aspen unpause`"), "{reported}");
+    assert_eq!(new.does("unpause"), "schedule opening resumed");
     has_run("opening");
     assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
     new.fails("unpause", 0, "nothing is paused");
     refuses_to_lose_functions(&node, &manifest);
 }
 
-/// Damages the schedule and the component of the backup beside a node of two shards.
+/// Corrupts the schedule and the component in the backup of a two-shard node.
 fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
     let backup = node.file("backup");
     let restore = format!("restore {backup} --shards 1 --data {}", node.file("never"));
@@ -127,7 +128,7 @@ fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
     save_with_schedules("name", &[]);
     let file = format!("{backup}/component-{}.wasm", manifest["components"][0].as_str().unwrap());
     std::fs::write(&file, padded(&component("bank"), 10)).unwrap();
-    both_fail(&format!("{file} is damaged: it is another component"));
+    both_fail(&format!("{file} is corrupt: it is another component"));
 }
 
 fn consumer(client: &Client, name: &str) -> Consumer {
@@ -135,7 +136,7 @@ fn consumer(client: &Client, name: &str) -> Consumer {
     client.consumer(name, KeyRange::prefix("order/"), options).unwrap()
 }
 
-/// Lets a consumer finish one change, and returns its key.
+/// Consumes one change and returns its key.
 fn consume(node: &Node, name: &str) -> Result<String, ConsumerError> {
     node.with_client(async |client| {
         let mut worker = consumer(client, name);
@@ -147,7 +148,7 @@ fn consume(node: &Node, name: &str) -> Result<String, ConsumerError> {
 }
 
 #[test]
-fn process_consumer_goes_on_after_a_restore_and_skips_nothing_unasked() {
+fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
     let node = Node::start(2);
     for (order, consumers) in [("order/1", &["fast", "slow"][..]), ("order/2", &["fast"])] {
         node.does(&format!("put {order} x"));
@@ -158,26 +159,33 @@ fn process_consumer_goes_on_after_a_restore_and_skips_nothing_unasked() {
     let new = Node::restore(&backup);
     new.does("put order/3 x");
     assert!(matches!(consume(&new, "fast"), Err(ConsumerError::Paused)));
-    let told = new.run(&["doctor"]).1;
-    assert!(told.contains("paused consumers: fast, slow: `aspen unpause`"), "{told}");
+    let reported = new.run(&["doctor"]).1;
+    assert!(reported.contains("paused consumers: fast, slow: `aspen unpause`"), "{reported}");
     let (code, output, errors) = new.run(&["unpause"]);
-    assert_eq!(output, "consumer fast goes on\nconsumer slow may not know order/2");
+    assert_eq!(output, "consumer fast resumed\nconsumer slow may not know order/2");
     assert!(code == 1 && errors.contains("still paused: slow;"), "{errors}");
     assert!(matches!(consume(&new, "slow"), Err(ConsumerError::Paused)));
     let (code, output, errors) = new.run(&["unpause", "--skip", "--json"]);
-    assert!(output.starts_with(r#"{"consumer":"slow","untold":"order/2"}"#), "{output}");
-    assert!(code == 0 && errors.contains("slow is not told of keys that were removed"), "{errors}");
+    assert!(output.starts_with(r#"{"consumer":"slow","missed":"order/2"}"#), "{output}");
+    assert!(
+        code == 0
+            && errors.contains(
+                "slow will not be notified of keys that were \
+        removed"
+            ),
+        "{errors}"
+    );
     ["fast", "slow"].iter().for_each(|name| assert_eq!(consume(&new, name).unwrap(), "order/3"));
 
-    // With new revisions nobody knows which keys were told.
+    // With new revisions, it is unknown which keys were delivered.
     Node::restore(&format!("{backup} --shards 1")).fails("unpause", 1, "still paused: fast, slow;");
 }
 
 #[test]
 fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [file, data] =
-        ["keys.json", "new"].map(|name| folder.path().join(name).display().to_string());
+        ["keys.json", "new"].map(|name| directory.path().join(name).display().to_string());
     let line = |key: String, value: String| format!("{}\n", json!({ "key": key, "value": value }));
     let small = (0..1_500).map(|number| line(format!("k{}", number % 300), number.to_string()));
     let large = (0..5).map(|number| line(format!("large{number}"), "x".repeat(1 << 20)));
@@ -195,7 +203,7 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
 
     std::fs::remove_dir_all(data).unwrap();
-    // A pipe holds far less than this: the import is under way when it is killed.
+    // A pipe holds far less than this, so the import is still running when it is killed.
     let mut command = crate::server::aspen(data);
     let mut killed =
         command.args(["import", "-"]).args(&import[2..]).stdin(Stdio::piped()).spawn().unwrap();

@@ -1,4 +1,5 @@
-//! Quotas, budgets of prefixes, signed components, invitations, the audit log, and principals inside of functions.
+//! Quotas, prefix budgets, signed components, invitations, the audit log, and principals in
+//! functions.
 
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -11,7 +12,7 @@ use serde_json::{Value as Json, json};
 use crate::server::{Server, run};
 use crate::txn::Node;
 
-/// A component that returns what its context says of the caller.
+/// A component that returns the caller information from its context.
 const WHO: &str = r#"(component
     (import "aspen:function/context@0.1.0" (instance $context
         (export "principal" (func (result (option string)))) (export "roles" (func (result (list string))))))
@@ -132,7 +133,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     node.fails(
         &format!("sign {who} --name a --key-file {good} --output {good}"),
         1,
-        "is no signature",
+        "is not a signature",
     );
     sign(&who, "shop", &good);
     node.does(&format!("{alias} --signature {who}.sig"));
@@ -219,13 +220,13 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     assert_eq!(node.run(&["audit", "--follow", "--timeout", "5s"]).0, 0);
     let deploys = events("deploy");
     assert!(deploys.len() == 1 && deploys[0].to_string().contains("name who points to sha256:"));
-    // Changes that differ only behind the cut of their text.
+    // These changes differ only after the point where their text is truncated.
     let long = format!("access role long read:{}", "k".repeat(600));
     node.does(&long);
     node.does(&format!("{long} admin"));
     assert_eq!(events("change").len(), wanted.len() + 2);
     let begun = Instant::now();
-    while events("stranger").is_empty() {
+    while events("unauthenticated").is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(90), "no stranger is recorded");
     }
     let denials = events("denial").into_iter();
@@ -298,18 +299,18 @@ fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
         "upload {} --name who",
         write(&node, "who.wasm", wat::parse_str(WHO).unwrap())
     ));
-    // The reach of a function decides, whatever key its caller names.
-    for (reach, key, counts) in [
+    // The function's key scope decides, regardless of the key that the caller passes.
+    for (key_scope, key, counts) in [
         ("slow/x*", "k", true),
         ("other*", "slow/a", false),
         ("s*", "slow/a", true),
         ("s*", "s", false),
         ("--everything", "slow/a", true),
     ] {
-        node.does(&format!("access reach who {reach}"));
+        node.does(&format!("access scope who {key_scope}"));
         for verb in ["call", "query"] {
             let (_, _, errors) = node.run(&[verb, "who", "run", "--key", key]);
-            assert_eq!(errors.contains("ask again in"), counts, "{reach} {key}: {errors}");
+            assert_eq!(errors.contains("ask again in"), counts, "{key_scope} {key}: {errors}");
         }
     }
     assert_eq!(with(&ada, "put slowly 1").0, 0);
@@ -317,14 +318,14 @@ fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
     assert!(node.does("access usage").contains("slow/*  budget 1: 1 requests, 257 units"));
     assert!(node.does("audit").contains("budget slow/*: 1 units a second"));
 
-    // Each page is a second of this budget and more: a scan of one moment waits between its pages.
+    // Each page costs over a second of this budget, so a snapshot scan waits between pages.
     node.does("access budget slow/* any");
     node.with_client(async |client| {
         for key in ["slow/b", "slow/c"] {
             client.put(key, vec![7; 1 << 20]).await.unwrap();
         }
         node.does("access budget slow/* 200");
-        let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+        let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
         assert_eq!(client.scan(KeyRange::prefix("slow/"), options).await.unwrap().len(), 3);
         for number in 1..=256 {
             let set = client

@@ -1,4 +1,4 @@
-//! Servers that end with their test, and commands that are run against them.
+//! Test-scoped servers, and helpers that run commands against them.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -8,14 +8,14 @@ use std::time::Duration;
 
 pub const ASPEN: &str = env!("CARGO_BIN_EXE_aspen");
 
-/// Returns the target folder in which the new crates of all tests share what they need.
+/// Returns the target directory shared by all crates that tests create.
 pub fn guests() -> &'static str {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/new-guests");
-    aspen_tests::guests::copy_macros(Path::new(folder));
-    folder
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/new-guests");
+    aspen_tests::guests::copy_macros(Path::new(directory));
+    directory
 }
 
-/// The time that a server may take for its own work: far above the need of a slow machine.
+/// Server timeout, generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running server process, killed when it goes out of scope.
@@ -26,19 +26,19 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts `aspen` with these arguments and waits for its line `ready`.
+    /// Starts `aspen` with these arguments and waits for it to print `ready`.
     pub fn start(args: &[&str]) -> Server {
         Self::try_start(args).expect("the server becomes ready")
     }
 
-    /// Starts as [`Server::start`]; returns the error output if the server does not start.
+    /// Like [`Server::start`], but returns stderr if the server fails to start.
     pub fn try_start(args: &[&str]) -> Result<Server, String> {
         let mut command = Command::new(ASPEN);
         command.args(args);
         Self::start_by(command)
     }
 
-    /// Starts as [`Server::try_start`], by a command that becomes `aspen`.
+    /// Like [`Server::try_start`], using a command that execs `aspen`.
     pub fn start_by(mut command: Command) -> Result<Server, String> {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -57,23 +57,23 @@ impl Server {
         }
     }
 
-    /// Waits until it writes a line to stderr that contains this.
+    /// Waits for a line on stderr that contains `text`.
     pub fn says(&self, text: &str) {
         while !self.errors.recv_timeout(PATIENCE).expect(text).contains(text) {}
     }
 
-    /// SIGKILL: the process has no chance to finish anything.
+    /// Sends SIGKILL, so the process cannot clean up.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// SIGINT, as Ctrl-C sends it; the process must end well.
+    /// Sends SIGINT, as Ctrl-C does, and expects a clean exit.
     pub fn interrupt(self) {
         self.end();
     }
 
-    /// Ends the process as [`Server::interrupt`], and returns what it wrote to stderr.
+    /// Like [`Server::interrupt`], but returns the process's stderr.
     pub fn end(mut self) -> String {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args(["-INT", &id]).status().unwrap().success());
@@ -81,7 +81,7 @@ impl Server {
         self.errors()
     }
 
-    /// All that it writes to stderr until it ends.
+    /// Collects stderr until the process exits.
     fn errors(&self) -> String {
         self.errors.iter().collect::<Vec<_>>().join("\n")
     }
@@ -89,36 +89,36 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Ended already, as a rule.
+        // It has usually exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// `aspen` on the cluster of this folder.
+/// Returns an `aspen` command for the cluster in `dir`.
 pub fn aspen(dir: &Path) -> Command {
     let mut command = Command::new(ASPEN);
     command.arg("--connect").arg(dir);
     command
 }
 
-/// Exit code, output, errors.
-pub fn told(output: Output) -> (i32, String, String) {
+/// Returns the exit code, stdout and stderr.
+pub fn reported(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).unwrap().trim_end().to_string();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-/// Runs a command on the cluster of this folder: exit code, output, errors.
+/// Runs a command against the cluster in `dir`. Returns the exit code, stdout and stderr.
 pub fn run(dir: &Path, args: &[&str]) -> (i32, String, String) {
-    told(aspen(dir).args(args).output().unwrap())
+    reported(aspen(dir).args(args).output().unwrap())
 }
 
-/// Returns whether a tool is here. Without it a test leaves something out, and says so; where `CI` is set it fails.
+/// Returns whether a tool is installed. If not, prints a skip notice, or fails if `CI` is set.
 pub fn is_here(found: bool, tool: &str) -> bool {
-    let told = format!("left out without {tool}");
-    assert!(found || std::env::var_os("CI").is_none(), "{told}");
+    let reported = format!("left out without {tool}");
+    assert!(found || std::env::var_os("CI").is_none(), "{reported}");
     if !found {
-        println!("{told}");
+        println!("{reported}");
     }
     found
 }

@@ -1,15 +1,16 @@
-//! The package for Debian, installed; and the unit for systemd, read by systemd's own tools, which need no running systemd.
+//! Installs the Debian package, and checks the systemd unit with systemd's offline tools.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::documents::{PRELUDE, checked};
 use crate::metrics::has;
-use crate::server::{ASPEN, guests, path, told};
+use crate::server::{ASPEN, guests, path, reported};
 
 const UNIT: &str = include_str!("../../../../docs/systemd/aspen.service");
 
-/// Installs the package on a copy of this machine's files, of which nothing stays, and runs a session on the unit's command.
+/// Installs the package on a throwaway copy of the file system and runs a session against the
+/// unit's command.
 const INSTALL: &str = r#"
 mount -t tmpfs tmpfs "$1"
 mkdir "$1/upper" "$1/work" "$1/root"
@@ -37,9 +38,9 @@ exec chroot "$1/root" sh -euc '
 '
 "#;
 
-/// Returns a folder with the session of the README, from its first write to its backup, and with its function built.
-fn session(folder: &Path) -> PathBuf {
-    let session = folder.join("session");
+/// Returns a directory with the README session (first write through backup) and its built function.
+fn session(directory: &Path) -> PathBuf {
+    let session = directory.join("session");
     std::fs::create_dir(&session).unwrap();
     for verb in ["new", "build"] {
         let mut aspen = Command::new(ASPEN);
@@ -68,13 +69,13 @@ fn process_debian_package_brings_a_node_that_serves() {
     if !has("dpkg-deb") {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let root = folder.path().join("root");
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().join("root");
     std::fs::create_dir(&root).unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/package/debian.sh");
     // Compression would take most of the time.
-    let made = Command::new(script).args([ASPEN, path(folder.path()), "-Znone"]).output();
-    let (code, package, errors) = told(made.unwrap());
+    let made = Command::new(script).args([ASPEN, path(directory.path()), "-Znone"]).output();
+    let (code, package, errors) = reported(made.unwrap());
     assert_eq!((code, &errors[..]), (0, ""));
     let alone = ["--mount", "--pid", "--fork", "--kill-child"];
     if !Command::new("unshare").args(alone).arg("true").status().unwrap().success() {
@@ -89,9 +90,9 @@ fn process_debian_package_brings_a_node_that_serves() {
         "sh",
         path(&root),
         &package,
-        path(&session(folder.path())),
+        path(&session(directory.path())),
     ]);
-    let (code, said, errors) = told(install.output().unwrap());
+    let (code, said, errors) = reported(install.output().unwrap());
     assert_eq!(code, 0, "{said}{errors}");
     let said: Vec<&str> = said.lines().collect();
     assert!(matches!(said[..], ["hi", "aspen 700", _]), "{said:?} {errors}");
@@ -102,16 +103,16 @@ fn process_systemd_takes_the_unit_and_finds_little_exposed() {
     if !has("systemd-analyze") {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let unit = folder.path().join("aspen.service");
-    // The program of the unit must be there.
+    let directory = tempfile::tempdir().unwrap();
+    let unit = directory.path().join("aspen.service");
+    // The unit's binary must exist.
     std::fs::write(&unit, UNIT.replace("/usr/local/bin/aspen", ASPEN)).unwrap();
     let analyze = |args: &[&str]| {
-        told(Command::new("systemd-analyze").args(args).arg(path(&unit)).output().unwrap())
+        reported(Command::new("systemd-analyze").args(args).arg(path(&unit)).output().unwrap())
     };
     let verified = analyze(&["verify"]);
     assert_eq!(verified, (0, String::new(), String::new()));
-    // 0 to 100; most services of a new Debian have more than 90.
+    // Scores range from 0 to 100; most services on a fresh Debian score above 90.
     let (code, report, errors) = analyze(&["security", "--offline=true", "--threshold=20"]);
     assert_eq!(code, 0, "{report}{errors}");
 }

@@ -7,7 +7,7 @@ use aspen_client::{Client, KeyRange};
 use aspen_tests::small_disk::SmallDisk;
 use futures::future::{AbortHandle, Abortable};
 
-use crate::server::{ASPEN, Server, aspen, path, told};
+use crate::server::{ASPEN, Server, aspen, path, reported};
 use crate::testing::aspen_test;
 
 /// Returns exit code and output: the error output if there is any.
@@ -22,8 +22,8 @@ fn ok(text: &str) -> (i32, String) {
 
 #[test]
 fn process_session_of_the_readme_works() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("cluster");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("cluster");
     let server = Server::start(&["dev", path(&dir), "--nodes", "3"]);
     assert_eq!(run(&dir, &["put", "greeting", "hello"]), ok("version 1 at revision 1"));
     assert_eq!(run(&dir, &["get", "greeting"]), ok("hello"));
@@ -48,7 +48,7 @@ fn process_session_of_the_readme_works() {
     server.interrupt();
     let (code, message) = run(&dir, &["--timeout", "1", "get", "greeting"]);
     assert_eq!(code, 3, "{message}");
-    let nowhere = folder.path().join("nowhere");
+    let nowhere = directory.path().join("nowhere");
     assert_eq!(run(&nowhere, &["get", "greeting"]).0, 3);
     let server = Server::start(&["dev", path(&dir)]);
     assert_eq!(run(&dir, &["get", "greeting"]), ok("hello"));
@@ -57,8 +57,8 @@ fn process_session_of_the_readme_works() {
 
 #[test]
 fn process_route_names_tag_hash_shard_and_leader() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
     // A put waits for the leader that is then shown.
     assert_eq!(run(&dir, &["put", "{07592}/total", "1"]).0, 0);
@@ -78,8 +78,8 @@ fn process_route_names_tag_hash_shard_and_leader() {
 
 #[test]
 fn process_number_of_shards_is_bounded_and_fixed() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let node = |args: &[&str]| {
         let started = Server::try_start(&[&["node", "--data", path(&dir)], args].concat());
         started.map(Server::kill).err().unwrap_or_default()
@@ -99,15 +99,15 @@ fn process_number_of_shards_is_bounded_and_fixed() {
 
 #[test]
 fn process_killed_under_load_loses_nothing_acknowledged() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let mut server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let mut acknowledged = 0u64;
     for round in 0..6 {
         let (writer_dir, start) = (dir.clone(), acknowledged);
         let writer = std::thread::spawn(move || {
             let mut done = start;
-            // Ends when the node is gone: then an attempt is given up after a second.
+            // Stops once the node is down and an attempt times out after one second.
             for n in start + 1.. {
                 let args = ["--timeout", "1", "put", "counter", &n.to_string()];
                 if aspen(&writer_dir).args(args).output().unwrap().status.code() != Some(0) {
@@ -122,7 +122,7 @@ fn process_killed_under_load_loses_nothing_acknowledged() {
         acknowledged = writer.join().unwrap();
         server = Server::start(&["node", "--data", path(&dir)]);
         let value: u64 = run(&dir, &["get", "counter"]).1.parse().unwrap();
-        // The last put may have been applied without its answer getting through.
+        // The last put may have been applied even though its response was lost.
         assert!(value == acknowledged || value == acknowledged + 1, "{value}, {acknowledged}");
         acknowledged = value;
     }
@@ -130,13 +130,13 @@ fn process_killed_under_load_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn process_folder_in_use_and_folder_without_a_node_are_named() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+fn process_directory_in_use_and_directory_without_a_node_are_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let second = Server::try_start(&["node", "--data", path(&dir)]).err().unwrap();
     assert!(second.contains("is in use: "), "{second}");
-    let empty = folder.path().join("empty");
+    let empty = directory.path().join("empty");
     let none = Server::try_start(&["node", "--data", path(&empty)]).err().unwrap();
     assert!(none.contains("holds no Aspen node; create one with"), "{none}");
     let bad = Server::try_start(&["node", "--data", path(&empty), "--join", "aspen1xyz"]);
@@ -145,21 +145,21 @@ fn process_folder_in_use_and_folder_without_a_node_are_named() {
 
 #[test]
 fn process_new_function_tests_builds_and_runs() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let new = |name: &str| {
-        Command::new(ASPEN).args(["new", name]).current_dir(folder.path()).output().unwrap()
+        Command::new(ASPEN).args(["new", name]).current_dir(directory.path()).output().unwrap()
     };
     assert!(new("counter").status.success());
     assert_eq!(new("counter").status.code(), Some(1), "it exists already");
     assert_eq!(new("Bad Name").status.code(), Some(2));
-    let source = folder.path().join("counter");
-    let (code, output, errors) = told(aspen_test(&source).output().unwrap());
+    let source = directory.path().join("counter");
+    let (code, output, errors) = reported(aspen_test(&source).output().unwrap());
     assert!(code == 0 && output.contains("2 passed"), "{output}{errors}");
     let (code, _, errors) =
-        told(aspen_test(&source).args(["--", "--no-such-option"]).output().unwrap());
+        reported(aspen_test(&source).args(["--", "--no-such-option"]).output().unwrap());
     assert!(code == 1 && errors.contains("aspen: the tests failed"), "{errors}");
 
-    let dir = folder.path().join("node");
+    let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let component = source.join("counter.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "counter"]).0, 0);
@@ -171,7 +171,7 @@ fn process_new_function_tests_builds_and_runs() {
     {
         let (code, module) = run(&dir, &[&["client-gen"], made_from].concat());
         assert!(code == 0 && module.contains(method), "{module}");
-        let out = folder.path().join("client.rs");
+        let out = directory.path().join("client.rs");
         let to_file = [&["client-gen", "--out", path(&out)], made_from].concat();
         assert_eq!(run(&dir, &to_file), ok(""));
         assert_eq!(std::fs::read_to_string(&out).unwrap().trim_end(), module);
@@ -198,9 +198,9 @@ fn process_full_disk_heals_on_a_cluster_for_development_too() {
 }
 
 fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
-    let folder = tempfile::tempdir().unwrap();
-    // 32 MiB fill up. Without the filler there is room for the same data in the log, the states and snapshots.
-    let disk = SmallDisk::mount(folder.path(), 160).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    // Fill 32 MiB. Without the filler, the same data fits in the log, states and snapshots.
+    let disk = SmallDisk::mount(directory.path(), 160).unwrap();
     let filler = disk.path().join("filler");
     std::fs::write(&filler, vec![0; 128 << 20]).unwrap();
     let dir = disk.path().join("node");
@@ -218,7 +218,7 @@ fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
     };
     assert!(!failed.is_empty());
     let (code, status) = run(&dir, &["status"]);
-    assert!(code == 1 && status.contains("make room on the disk of n1"), "{status}");
+    assert!(code == 1 && status.contains("free space on the disk of n1"), "{status}");
     std::fs::remove_file(&filler).unwrap();
     server.says("serves again");
     assert_eq!(run(&dir, &["put", "again", "1"]).0, 0);
@@ -249,7 +249,7 @@ fn process_delete_removes_all_keys_that_begin_alike() {
     assert_eq!(node.ok(&["delete", "--prefix", "old/"]), "2500 keys removed");
     assert_eq!(node.ok(&["delete", "--prefix", "old/", "--json"]), r#"{"removed":0}"#);
 
-    // A removal that is interrupted behind its first step goes on.
+    // A removal that is interrupted after its first step resumes.
     node.ok(&["import", path(&file)]);
     node.with_client(async |client| {
         let (handle, registration) = AbortHandle::new_pair();

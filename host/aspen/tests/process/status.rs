@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value as Json;
 
-use crate::server::{ASPEN, Server, aspen, path, run, told};
+use crate::server::{ASPEN, Server, aspen, path, reported, run};
 
 #[test]
 fn process_status_says_first_what_is_wrong_and_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = [1, 2, 3].map(|n| folder.path().join(format!("n{n}")));
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = [1, 2, 3].map(|n| directory.path().join(format!("n{n}")));
     let [first, second, third] = &dirs;
     let _first = Server::start(&["node", "--data", path(first), "--init", "--shards", "2"]);
     let second = Server::start(&["node", "--data", path(second), "--join", path(first)]);
@@ -33,7 +33,7 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     let leaders = lines.iter().filter(|line| line.starts_with('s') && !line.starts_with("shard"));
     let leaders: Vec<&str> = leaders.map(|line| line.split_whitespace().nth(1).unwrap()).collect();
     assert!(leaders.len() == 2 && leaders.iter().all(|it| ["n1", "n2"].contains(it)), "{text}");
-    // Before, half of the commands waited a second at their end, for the node that they had not reached.
+    // Regression test: half of the commands waited a second on exit for an unreachable node.
     let mut times = [(); 10].map(|()| {
         let begun = Instant::now();
         assert_eq!(run(first, &["put", "k", "v"]).0, 0);
@@ -43,8 +43,9 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     assert!(times[7] < Duration::from_secs(1), "{times:?}");
 
     second.kill();
-    let wrong = "no majority for s0 s1 and the system group, so nothing is served there: start n2 and n3 again\n";
-    // n1 may lead until its lease is over, for half a second.
+    let wrong = "no majority for s0 s1 and the system group, so nothing is served there: start n2 \
+        and n3 again\n";
+    // n1 may remain leader for half a second, until its lease expires.
     let end = Instant::now() + Duration::from_secs(60);
     while !run(first, &["status"]).1.starts_with(wrong) {
         assert!(Instant::now() < end, "{:?}", run(first, &["status"]));
@@ -53,12 +54,12 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     let all: Vec<Json> = serde_json::from_str(&text).unwrap();
     let leaders = all.iter().filter(|replica| replica["shard"].is_u64()).map(|it| &it["leader"]);
     assert!(code == 1 && leaders.eq([&Json::Null, &Json::Null]), "the dead lead nothing: {text}");
-    // The node answers; what is missing is a majority.
+    // The node responds, but there is no quorum.
     let (code, _, errors) = run(first, &["--timeout", "3", "put", "k", "v"]);
     assert!(code != 0 && errors.contains("majority"), "{errors}");
 }
 
-/// Looks at the three nodes' use of their disks: in the `text` of a status, and as JSON.
+/// Checks the three nodes' disk usage in the status `text` and in JSON.
 fn each_log_has_its_bound(dir: &Path, text: &str) {
     let (_, table) = text.split_once("\ndisk ").expect(text);
     let rows: Vec<Vec<&str>> = table.lines().map(|row| row.split_whitespace().collect()).collect();
@@ -72,39 +73,43 @@ fn each_log_has_its_bound(dir: &Path, text: &str) {
 
 #[test]
 fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     // The socket is bound already when the number of shards is refused.
     let mut refused = Command::new(ASPEN);
     refused.args(["node", "--init", "--shards", "0", "--data", path(&dir)]);
-    let (code, _, errors) = told(refused.output().unwrap());
+    let (code, _, errors) = reported(refused.output().unwrap());
     assert_eq!((code, &errors[..]), (1, "aspen: a cluster has 1 to 256 shards, not 0"));
     let _server = Server::start(&["node", "--init", "--shards", "1", "--data", path(&dir)]);
-    let logs = |command: &mut Command| told(command.args(["put", "k", "v"]).output().unwrap()).2;
+    let logs =
+        |command: &mut Command| reported(command.args(["put", "k", "v"]).output().unwrap()).2;
     assert_eq!(logs(&mut aspen(&dir)), "");
     let by_flag = logs(aspen(&dir).args(["--log", "iroh=debug"]));
     let by_variable = logs(aspen(&dir).env("RUST_LOG", "iroh=debug"));
     for log in [by_flag, by_variable] {
         assert!(log.contains("DEBUG") && !log.contains('\x1b'), "no colours in a pipe: {log}");
     }
-    // util-linux: a terminal around a program. An empty variable counts as none.
+    // util-linux provides a pseudoterminal. An empty variable counts as unset.
     let put = format!("{ASPEN} --connect {} --log iroh=debug put k v", path(&dir));
     for (no_color, has_colours) in [("", true), ("1", false)] {
         let mut script = Command::new("script");
         script.args(["-qec", &put, "/dev/null"]).env("NO_COLOR", no_color);
-        let (_, log, _) = told(script.output().unwrap());
+        let (_, log, _) = reported(script.output().unwrap());
         assert!(log.contains("DEBUG"), "{log}");
         assert_eq!(log.contains('\x1b'), has_colours, "NO_COLOR={no_color}: {log}");
     }
     let (code, _, errors) =
-        told(aspen(&dir).args(["--log", "aspen=loud", "get", "k"]).output().unwrap());
-    assert!(code == 2 && errors.starts_with("aspen: --log or RUST_LOG is no filter"), "{errors}");
+        reported(aspen(&dir).args(["--log", "aspen=loud", "get", "k"]).output().unwrap());
+    assert!(
+        code == 2 && errors.starts_with("aspen: --log or RUST_LOG is not a filter"),
+        "{errors}"
+    );
 }
 
 #[test]
 fn process_status_is_looked_at_until_it_is_interrupted() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("n");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("n");
     let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
     let mut watch = aspen(&dir);
     let mut watch = watch
@@ -115,7 +120,7 @@ fn process_status_is_looked_at_until_it_is_interrupted() {
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let mut until = |wanted: &str| lines.find(|line| line.as_ref().unwrap().contains(wanted));
     (0..3).for_each(|_| assert!(until("all is well").is_some()));
-    // The cluster may go, and come back.
+    // The cluster may go down and come back.
     server.interrupt();
     assert!(until("no answer from the cluster").is_some());
     let _server = Server::start(&["node", "--data", path(&dir)]);
@@ -126,11 +131,11 @@ fn process_status_is_looked_at_until_it_is_interrupted() {
 
 #[test]
 fn process_log_is_json_on_request() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let log = ["--log", "iroh=debug", "--log-format", "json"];
-    let (code, _, errors) = run(folder.path(), &[&log[..], &["dev", "--help"]].concat());
+    let (code, _, errors) = run(directory.path(), &[&log[..], &["dev", "--help"]].concat());
     assert_eq!((code, &errors[..]), (0, ""));
-    let dir = folder.path().join("n");
+    let dir = directory.path().join("n");
     let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
     let (code, _, errors) = run(&dir, &[&log[..], &["get", "a"]].concat());
     assert_eq!(code, 4, "{errors}");

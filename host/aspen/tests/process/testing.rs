@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::{ASPEN, guests, told};
+use crate::server::{ASPEN, guests, reported};
 
 /// Only the Unicode classes of `regex` matter here, and the rest takes long to compile.
 const CRATES: &str = r#"dependency = { path = "dependency" }
@@ -30,10 +30,10 @@ pub fn aspen_test(project: &Path) -> Command {
 
 #[test]
 fn process_test_runs_rust_tests_against_the_component() {
-    let folder = tempfile::tempdir().unwrap();
-    let new = Command::new(ASPEN).args(["new", "probes"]).current_dir(&folder).output().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let new = Command::new(ASPEN).args(["new", "probes"]).current_dir(&directory).output().unwrap();
     assert!(new.status.success(), "{new:?}");
-    let project = folder.path().join("probes");
+    let project = directory.path().join("probes");
     let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
     fs::create_dir_all(project.join("dependency/src")).unwrap();
     for (file, text) in [
@@ -49,7 +49,7 @@ fn process_test_runs_rust_tests_against_the_component() {
         fs::write(project.join(file), text).unwrap();
     }
     let tested = aspen_test(&project).args(["--calls", "--", "--lib"]).output().unwrap();
-    let (code, output, errors) = told(tested);
+    let (code, output, errors) = reported(tested);
     let tests = include_str!("../languages/rust/tests.rs").matches("#[test]").count();
     assert!(code == 0 && output.contains(&format!(" {tests} passed")), "{output}\n{errors}");
     let lines: Vec<Vec<&str>> = output.lines().map(|it| it.split_whitespace().collect()).collect();
@@ -61,7 +61,7 @@ fn process_test_runs_rust_tests_against_the_component() {
 
 #[test]
 fn process_test_refuses_a_directory_without_a_project() {
-    let folder = tempfile::tempdir().unwrap();
-    let (code, _, errors) = told(aspen_test(folder.path()).output().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let (code, _, errors) = reported(aspen_test(directory.path()).output().unwrap());
     assert!(code == 1 && errors.contains("is not a project"), "{errors}");
 }

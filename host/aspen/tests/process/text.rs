@@ -1,4 +1,4 @@
-//! Text in, text out: keys, values and arguments of any form, exit codes, and errors that say what to do.
+//! Text input and output: arbitrary keys, values and arguments, exit codes, and actionable errors.
 
 use aspen_tests::guests;
 
@@ -33,7 +33,7 @@ fn process_key_is_given_as_scan_prints_it() {
         node.ok(&["delete", key, "--json"]);
     }
     let (code, _, errors) = node.run(&["get", r"C:\dir"]);
-    assert!(code == 2 && errors.contains(r"\d is no escape"), "{errors}");
+    assert!(code == 2 && errors.contains(r"\d is not an escape"), "{errors}");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn process_arguments_are_read_as_they_are_printed() {
 }
 
 #[test]
-fn process_exit_code_tells_the_kind_of_failure() {
+fn process_exit_code_reports_the_kind_of_failure() {
     let node = Node::start(1);
     upload(&node, "echo");
     let check = |args: &[&str], code: i32, want: &str| {
@@ -92,21 +92,22 @@ fn process_exit_code_tells_the_kind_of_failure() {
         check(&[command, "ehco"], 4, "; did you mean echo?");
     }
     check(&["unschedule", "x"], 4, "schedule x: not found; there are none");
-    check(&["replay", "0", "1", "--data", "nowhere"], 4, "nowhere is no folder of a node");
+    check(&["replay", "0", "1", "--data", "nowhere"], 4, "nowhere is no directory of a node");
     check(&["node", "--data", "new", "--join", "nowhere"], 4, "cannot read the ticket nowhere");
-    panic_is_told_again(node);
+    panic_is_reported_again(node);
 }
 
-/// The text and the place of echo's panic are in the logs, and in the replay of the entry that the logs name.
-fn panic_is_told_again(node: Node) {
+/// The message and location of echo's panic appear in the logs and when the logged entry is
+/// replayed.
+fn panic_is_reported_again(node: Node) {
     let logs = node.ok(&["logs", "echo"]);
-    let told = logs.lines().find_map(|line| line.split_once(" echo panic faulted: "));
-    let (entry, cause) = told.expect(&logs);
+    let reported = logs.lines().find_map(|line| line.split_once(" echo panic faulted: "));
+    let (entry, cause) = reported.expect(&logs);
     assert!(cause.starts_with("panicked at ") && cause.contains("lib.rs:"), "{logs}");
     assert!(cause.ends_with(": as asked"), "{logs}");
     let (shard, index) = entry.rsplit(' ').next().unwrap().split_once('/').unwrap();
     let dir = node.dir.clone();
-    let _folder = node.kill();
+    let _directory = node.kill();
     let (code, replayed, errors) = run(&dir, &["replay", shard, index, "--data", path(&dir)]);
     assert!(code == 0 && replayed.ends_with(&format!("fault   {cause}")), "{replayed}{errors}");
 }
@@ -133,11 +134,11 @@ fn process_component_is_named_by_the_beginning_of_its_hash() {
 
 #[test]
 fn process_timeout_ends_the_whole_command() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("node");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--init", "--data", path(&dir)]);
     // Each part of the upload is quick; all of them, on eight shards, take seconds.
-    let file = folder.path().join("large");
+    let file = directory.path().join("large");
     std::fs::write(&file, guests::padded(&guests::component("echo"), 20 << 20)).unwrap();
     for command in [&["upload", path(&file), "--name", "large"][..], &["logs", "--follow"]] {
         let (code, _, errors) = run(&dir, &[&["--timeout", "1s"], command].concat());

@@ -12,7 +12,7 @@ fn process_top_shows_the_cluster_on_a_terminal_and_leaves_it() {
     let node = Node::start(2);
     let (code, _, errors) = run(&node.dir, &["top"]);
     assert!(code == 2 && errors.contains("aspen status --watch"), "{errors}");
-    // util-linux: a terminal around a program.
+    // `script` from util-linux provides a pseudoterminal.
     let mut command = Command::new("script");
     let top = format!("stty rows 24 cols 80; {ASPEN} --connect {} top", path(&node.dir));
     command.args(["-qec", &top, "/dev/null"]).env("TERM", "xterm-256color");
@@ -28,12 +28,12 @@ fn process_top_shows_the_cluster_on_a_terminal_and_leaves_it() {
     };
     read("all is well: nodes 1, shards 2");
     script.stdin.as_mut().unwrap().write_all(b"\tq").unwrap();
-    // The end of its own screen: mode 1049 of xterm's control sequences.
+    // Leaving the alternate screen: xterm mode 1049.
     read("\x1b[?1049l");
     assert!(script.wait().unwrap().success());
 }
 
-/// A terminal of 80 columns and 24 lines, by the socket of its tmux.
+/// An 80x24 terminal, identified by its tmux socket.
 struct Terminal(String);
 
 impl Terminal {
@@ -43,7 +43,7 @@ impl Terminal {
         String::from_utf8(tmux.output().unwrap().stdout).unwrap()
     }
 
-    /// Presses keys, and waits until the lines from the seventh on begin so. `?` stands for any character.
+    /// Presses keys and waits until lines 7 onward start with `wanted`. `?` matches any character.
     fn shows(&self, keys: &[&str], wanted: &[&str]) {
         self.tmux(&[&["send-keys"], keys].concat());
         let is_like = |(seen, wanted): (&str, &&str)| {
@@ -76,7 +76,7 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     let node = Node::start(2);
     std::fs::write(node.file("bank.wasm"), aspen_tests::guests::component("bank")).unwrap();
     node.does(&format!("upload {} --name bank", node.file("bank.wasm")));
-    node.does("access reach bank none");
+    node.does("access scope bank none");
     node.fails("call bank open --key account/a a 1", 7, "touched account/a");
     for read in ["read hot version 7", "read hot version 7", "read cold version 7"] {
         assert_eq!(node.run(&["txn", read]).0, 5);

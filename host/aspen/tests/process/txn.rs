@@ -1,4 +1,4 @@
-//! Transactions, leases, times to live and scan tokens on the command line.
+//! Transactions, leases, TTLs and scan tokens on the command line.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -6,19 +6,19 @@ use std::process::Stdio;
 
 use aspen_client::Client;
 
-use crate::server::{Server, aspen, path, run, told};
+use crate::server::{Server, aspen, path, reported, run};
 
-/// A cluster of one node with one shard in a folder of its own; gone with it.
+/// A single-node, single-shard cluster in a temporary directory.
 pub struct Node {
     pub dir: PathBuf,
     _server: Server,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Node {
     pub fn start(shards: u16) -> Node {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join("node");
+        let directory = tempfile::tempdir().unwrap();
+        let dir = directory.path().join("node");
         let server = Server::start(&[
             "node",
             "--init",
@@ -27,20 +27,20 @@ impl Node {
             "--data",
             path(&dir),
         ]);
-        Node { dir, _server: server, _folder: folder }
+        Node { dir, _server: server, _directory: directory }
     }
 
-    /// Restores a backup with these further words, and starts its node.
+    /// Restores a backup with these extra arguments and starts its node.
     pub fn restore(words: &str) -> Node {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join("node");
+        let directory = tempfile::tempdir().unwrap();
+        let dir = directory.path().join("node");
         let done = aspen(&dir)
             .args(["restore", "--data", path(&dir)])
             .args(words.split(' '))
             .output()
             .unwrap();
         assert!(done.status.success(), "{done:?}");
-        Node { _server: Server::start(&["node", "--data", path(&dir)]), dir, _folder: folder }
+        Node { _server: Server::start(&["node", "--data", path(&dir)]), dir, _directory: directory }
     }
 
     /// Does some work with a client in this process.
@@ -60,13 +60,13 @@ impl Node {
         Node { _server: Server::start(&["node", "--data", path(&self.dir)]), ..self }
     }
 
-    /// Kills the node. Its files stay as long as the returned folder.
+    /// Kills the node. Its files remain until the returned directory is dropped.
     pub fn kill(self) -> tempfile::TempDir {
         self._server.kill();
-        self._folder
+        self._directory
     }
 
-    /// Exit code, output, errors.
+    /// Returns the exit code, stdout and stderr.
     pub fn run(&self, args: &[&str]) -> (i32, String, String) {
         run(&self.dir, args)
     }
@@ -78,18 +78,18 @@ impl Node {
         output
     }
 
-    /// Runs a command whose words stand between blanks, as [`Node::ok`] does.
+    /// Like [`Node::ok`], with space-separated arguments.
     pub fn does(&self, line: &str) -> String {
         self.ok(&line.split(' ').collect::<Vec<_>>())
     }
 
-    /// Runs such a command, which must end with this code and say these words.
+    /// Runs a command line that must exit with `code` and print `words`.
     pub fn fails(&self, line: &str, code: i32, words: &str) {
-        let told = self.run(&line.split(' ').collect::<Vec<_>>());
-        assert!(told.0 == code && told.2.contains(words), "{line}: {told:?}");
+        let reported = self.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(reported.0 == code && reported.2.contains(words), "{line}: {reported:?}");
     }
 
-    /// Returns the path of a file beside the node's folder.
+    /// Returns the path of a file beside the node's directory.
     pub fn file(&self, name: &str) -> String {
         path(&self.dir.with_file_name(name)).into()
     }
@@ -139,7 +139,7 @@ fn process_txn_reads_files_and_standard_input() {
     command.arg("txn").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     child.stdin.take().unwrap().write_all(b"get a\nput b 1\n").unwrap();
-    let (code, _, errors) = told(child.wait_with_output().unwrap());
+    let (code, _, errors) = reported(child.wait_with_output().unwrap());
     assert_eq!(code, 2);
     assert!(errors.starts_with("aspen: line 2: expected read, unchanged, if,"), "{errors}");
     assert_eq!(node.run(&["txn", "#"]), (2, String::new(), "aspen: the request is empty".into()));
@@ -191,7 +191,7 @@ fn process_lease_of_one_shard_takes_no_key_of_another() {
     assert_eq!((code, errors), (1, refused));
     assert_eq!(node.run(&["get", "a"]).0, 4);
     node.ok(&["put", &key, "1", "--lease", theirs]);
-    // A lease tells its shard, so no key is needed to find the lease.
+    // A lease id includes its shard, so no key is needed to find the lease.
     let revoke = format!("revoke {theirs}");
     assert!(node.ok(&["txn", &revoke]).starts_with(&format!("{revoke}: removed 1 keys")));
 }
@@ -201,7 +201,7 @@ fn process_key_with_a_time_to_live_goes_by_itself() {
     let node = Node::start(1);
     node.ok(&["put", "short", "x", "--ttl", "1ms"]);
     node.ok(&["put", "long", "x", "--ttl", "1h"]);
-    // The leader ends it on its own: asked until it is gone.
+    // The leader expires it automatically; poll until it is gone.
     let began = std::time::Instant::now();
     while node.run(&["get", "short"]).0 == 0 {
         assert!(began.elapsed().as_secs() < 30, "the key stays");
@@ -213,12 +213,12 @@ fn process_key_with_a_time_to_live_goes_by_itself() {
 }
 
 #[test]
-fn process_scan_goes_on_with_its_token() {
+fn process_scan_continues_with_its_token() {
     let node = Node::start(1);
     node.ok(&["txn", "set k1 1", "set k2 2", "set k3 3", "set other 4"]);
     let (code, output, note) = node.run(&["scan", "k", "--limit", "2", "--keys-only"]);
     assert_eq!((code, &output[..]), (0, "k1\nk2"));
-    let token = note.strip_prefix("(the first 2; --limit 0 shows all, --token goes on: ");
+    let token = note.strip_prefix("(the first 2; --limit 0 shows all, --token resumes: ");
     let token = token.and_then(|token| token.strip_suffix(')')).expect(&note);
     assert_eq!(node.ok(&["scan", "--token", token]), "k3\t3");
 
@@ -228,10 +228,10 @@ fn process_scan_goes_on_with_its_token() {
     let token = last.strip_prefix("{\"next\":\"").and_then(|last| last.strip_suffix("\"}"));
     assert_eq!(node.ok(&["scan", "--keys-only", "--token", token.unwrap()]), "k2\nk1");
 
-    let damaged = (2, String::new(), "aspen: the token is damaged".to_string());
-    assert_eq!(node.run(&["scan", "--token", &format!("{}0", token.unwrap())]), damaged);
+    let corrupt = (2, String::new(), "aspen: the token is corrupt".to_string());
+    assert_eq!(node.run(&["scan", "--token", &format!("{}0", token.unwrap())]), corrupt);
     assert_eq!(node.run(&["scan", "k", "--token", token.unwrap()]).0, 2);
     assert_eq!(node.ok(&["get", "k1", "--stale", "1h"]), "1");
-    // A scan through all pages ends without a word of more.
+    // A scan that reaches the last page prints no continuation hint.
     assert_eq!(node.ok(&["scan", "k", "--limit", "3", "--keys-only"]), "k1\nk2\nk3");
 }

@@ -1,4 +1,4 @@
-//! `aspen verify` as a user meets it: its output and its exit code.
+//! The output and exit code of `aspen verify`.
 
 use std::path::Path;
 
@@ -6,10 +6,10 @@ use serde_json::Value as Json;
 
 use crate::server::{Server, path, run};
 
-/// Removes a key from the file of a stopped node's shard. The row has a checksum; the absence of a row has none.
+/// Removes a key from a stopped node's shard file. Row checksums cannot detect a missing row.
 fn lose(dir: &Path, node: u32, shard: u64, key: &str) {
-    let folder = dir.join(format!("node-{node}/shard-{shard}"));
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let directory = dir.join(format!("node-{node}/shard-{shard}"));
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let mut states = files.filter(|file| {
         let name = file.file_name().unwrap().to_str().unwrap();
         name.starts_with("state-") && name.ends_with(".db")
@@ -21,8 +21,8 @@ fn lose(dir: &Path, node: u32, shard: u64, key: &str) {
 
 #[test]
 fn process_verify_says_who_differs_and_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("cluster");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("cluster");
     let server = Server::start(&["dev", path(&dir), "--nodes", "3", "--shards", "2"]);
     for key in ["greeting", "other", "third"] {
         assert_eq!(run(&dir, &["put", key, "hello"]).0, 0);
@@ -63,7 +63,7 @@ fn process_verify_says_who_differs_and_what_to_do() {
         errors.starts_with(&format!("aspen: {name} on n2 differs from the majority")),
         "{errors}"
     );
-    assert!(errors.contains(&format!("stop n2, remove the folder shard-{shard}")), "{errors}");
+    assert!(errors.contains(&format!("stop n2, remove the directory shard-{shard}")), "{errors}");
     let (code, text, _) = run(&dir, &["verify", &name, "--json"]);
     let all: Json = serde_json::from_str(&text).unwrap();
     let differs = all[0]["replicas"].as_array().unwrap().iter().map(|it| it["differs"] == true);
@@ -80,8 +80,8 @@ fn process_verify_says_who_differs_and_what_to_do() {
 
 #[test]
 fn process_verify_names_a_node_that_is_down() {
-    let folder = tempfile::tempdir().unwrap();
-    let dirs = [1, 2, 3].map(|n| folder.path().join(format!("n{n}")));
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = [1, 2, 3].map(|n| directory.path().join(format!("n{n}")));
     let [first, second, third] = &dirs;
     let _first = Server::start(&["node", "--data", path(first), "--init", "--shards", "1"]);
     let _second = Server::start(&["node", "--data", path(second), "--join", path(first)]);

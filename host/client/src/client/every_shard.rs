@@ -1,4 +1,4 @@
-//! One operation on every shard: in turn, or at the same time.
+//! Runs an operation on every shard, sequentially or concurrently.
 
 use std::future::Future;
 
@@ -9,8 +9,8 @@ use crate::client::Client;
 use crate::error::RequestError;
 
 impl Client {
-    /// Does `each` on one shard after the other, in order, and stops at the first error. For changes:
-    /// the shards before the error have the change.
+    /// Runs `each` on every shard in order, stopping at the first error. Changes to earlier shards
+    /// remain applied.
     pub(crate) async fn on_each_shard<T, E, F>(
         &self,
         each: impl Fn(ShardId) -> F,
@@ -25,7 +25,7 @@ impl Client {
         Ok(all)
     }
 
-    /// Asks all shards at the same time. Returns the answers in order of shards, or the first error.
+    /// Queries all shards concurrently. Returns the responses in shard order, or the first error.
     pub(crate) async fn ask_all_shards<T, F>(
         &self,
         ask: impl Fn(ShardId) -> F,

@@ -1,7 +1,7 @@
-//! Requests to one shard: questions, and commands that are applied exactly once.
+//! Requests to one shard: queries, and commands that are applied exactly once.
 //!
-//! Promises that a command travels under a request id of a session until its outcome is known, or that
-//! the caller gets [`RequestError::OutcomeLost`]. A session that expired is opened anew.
+//! Guarantees that a command is retried with the same request id until its outcome is known, or
+//! that the caller gets [`RequestError::OutcomeLost`]. Expired sessions are reopened.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +17,15 @@ use crate::client::Client;
 use crate::error::*;
 use crate::session::Session;
 
-/// The time that a node may take before it answers an upload: a leader tries to compile it for up to
-/// 20 s, and then waits for other replicas as long and 3 s. Asked again meanwhile, it would begin anew.
+/// How long a node may take to respond to an upload. The leader compiles for up to 20 s, then waits
+/// that long plus 3 s for the other replicas. An earlier retry would restart the work.
 const UPLOAD_TAKES: Duration = Duration::from_secs(45);
 
 /// The same for an upload of more than 2 MiB: six minutes, and as long for the other replicas.
 const LARGE_UPLOAD_TAKES: Duration = Duration::from_secs(750);
 
 impl Client {
-    /// Asks the leader of a shard. The request changes nothing, or may be done twice.
+    /// Sends a read-only or idempotent request to a shard's leader.
     pub(crate) async fn ask(
         &self,
         shard: ShardId,
@@ -34,7 +34,7 @@ impl Client {
         Ok(self.link().ask_leader(shard, || self.link().encode(request)).await?.response)
     }
 
-    /// Asks the leader of a shard, or any replica if a stale answer will do.
+    /// Sends a request to a shard's leader, or to any replica if a stale response is acceptable.
     pub(crate) async fn ask_for(
         &self,
         shard: ShardId,
@@ -65,7 +65,7 @@ impl Client {
         Ok(self.propose_within(shard, takes, write).await?.0)
     }
 
-    /// Proposes as [`Self::propose`]; a refusal by the shard is an error.
+    /// Like [`Self::propose`], but treats a refusal by the shard as an error.
     pub(crate) async fn must_propose(
         &self,
         shard: ShardId,
@@ -77,7 +77,7 @@ impl Client {
         }
     }
 
-    /// Proposes as [`Self::propose`] a request of any form.
+    /// Like [`Self::propose`], for any kind of request.
     pub(crate) async fn propose_as(
         &self,
         shard: ShardId,
@@ -86,8 +86,8 @@ impl Client {
         Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
     }
 
-    /// Proposes as [`Self::propose_as`]; a node may take up to `takes` before it answers. Returns the id of the
-    /// request too.
+    /// Like [`Self::propose_as`], but allows the node `takes` to respond. Also returns the request
+    /// id.
     pub(crate) async fn propose_within(
         &self,
         shard: ShardId,

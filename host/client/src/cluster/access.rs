@@ -1,7 +1,7 @@
-//! The access list: which clients may do what. Also budgets of prefixes, signatures and the audit log.
+//! Access control (RBAC), prefix budgets, signatures and the audit log.
 //!
-//! Promises that a change which was answered is in force on every node that serves clients. Leaves out the rules
-//! (`aspen_core::access`).
+//! Guarantees that an acknowledged change is in effect on every node that serves clients. Out of
+//! scope: the rules (`aspen_core::access`).
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use crate::arguments::to_name;
 use crate::client::Client;
 use crate::error::*;
 
-/// The time that a node may take to change the list: it waits for nodes that are cut off.
+/// How long a node may take to change the list, since it waits for partitioned nodes.
 const CHANGE_TAKES: Duration = Duration::from_secs(20);
 
 impl Client {
-    /// Returns the access policy, as a backup holds it. Needs the permission `backup`.
+    /// Returns the access policy as stored in a backup. Requires the `backup` permission.
     pub async fn policy(&self) -> Result<Policy, RequestError> {
         match self.link().ask_any_at_length(Duration::ZERO, &Request::Policy).await? {
             Response::Policy(policy) => Ok(*policy),
@@ -28,8 +28,8 @@ impl Client {
         }
     }
 
-    /// Returns the access list and its epoch; a client that is no administrator gets its own part. Epoch 0: there is no
-    /// list yet, and every ticket of the cluster is an administrator's.
+    /// Returns the access list and its epoch. Non-administrators see only their own part. Epoch 0
+    /// means that there is no list yet and every ticket has administrator access.
     pub async fn access(&self) -> Result<(u64, AccessList), RequestError> {
         match self.link().ask_any_at_length(Duration::ZERO, &Request::Access).await? {
             Response::Access { epoch, list } => Ok((epoch, *list)),
@@ -37,7 +37,7 @@ impl Client {
         }
     }
 
-    /// Returns the use that the clients have made of every node; `Err` for nodes that do not answer.
+    /// Returns per-client usage for each node, or `Err` if it does not respond.
     pub async fn usage(&self) -> Vec<(PeerAddr, Result<Vec<ClientUsage>, RequestError>)> {
         let usage = |response| match response {
             Response::Usage(usage) => Some(usage),
@@ -46,8 +46,8 @@ impl Client {
         self.ask_every_node(&Request::Usage, usage).await
     }
 
-    /// Returns the shared resources that each owner holds on each shard, in order of shards. Needs
-    /// the permission `admin`.
+    /// Returns the shared resources held by each owner, in shard order. Requires the `admin`
+    /// permission.
     pub async fn holdings(&self) -> Result<Vec<Vec<(Owner, Holdings)>>, RequestError> {
         let of_shard = async |shard| match self.ask(shard, &Request::Holdings { shard }).await? {
             Response::Holdings(holdings) => Ok(holdings),
@@ -56,16 +56,16 @@ impl Client {
         self.ask_all_shards(of_shard).await
     }
 
-    /// Ends the sessions, read views, schedules and unfinished uploads of a principal, one shard
-    /// after the other. With `leases` it also ends the principal's leases and times to live, which
-    /// deletes their keys. Needs the permission `admin`.
+    /// Releases a principal's sessions, read views, schedules and unfinished uploads, shard by
+    /// shard. With `leases`, also revokes its leases and TTLs, which deletes their keys. Requires
+    /// the `admin` permission.
     pub async fn release(&self, owner: Owner, leases: bool) -> Result<(), WriteError> {
         let command = Command::Release { owner, leases };
         self.on_each_shard(|shard| self.must_propose(shard, &command)).await.map(drop)
     }
 
-    /// Bounds the units of work that each node does in a second for the keys of a prefix; `None` removes the bound. A
-    /// request is a unit, and so are 4 KiB in either direction and a million fuel.
+    /// Limits the work units per second that each node spends on a prefix; `None` removes the
+    /// limit. One unit is a request, 4 KiB in either direction, or a million fuel.
     pub async fn set_budget(
         &self,
         prefix: &Pattern,
@@ -75,7 +75,7 @@ impl Client {
         self.link().ask_any_at_length(Duration::ZERO, &request).await.map(drop)
     }
 
-    /// Returns the budgets of prefixes with their use on every node; `Err` for nodes that do not answer.
+    /// Returns prefix budgets and their usage for each node, or `Err` if it does not respond.
     pub async fn budgets(&self) -> Vec<(PeerAddr, Result<Vec<BudgetUsage>, RequestError>)> {
         let budgets = |response| match response {
             Response::Budgets(budgets) => Some(budgets),
@@ -84,8 +84,8 @@ impl Client {
         self.ask_every_node(&Request::Budgets, budgets).await
     }
 
-    /// Returns the next events of a kind from the audit log, up to 1,000: those with a higher number than `after`.
-    /// Numbers begin at 1 and have no gaps, so a gap shows events that are not kept any more.
+    /// Returns up to 1,000 audit events of one kind with numbers above `after`. Events are numbered
+    /// consecutively from 1, so a gap indicates events that are no longer retained.
     pub async fn audit(
         &self,
         kind: AuditKind,
@@ -98,7 +98,7 @@ impl Client {
         }
     }
 
-    /// Gives the cluster a publisher's signature, so that a name which demands one takes the component.
+    /// Registers a publisher's signature, so that aliases that require one accept the component.
     pub async fn add_signature(
         &self,
         name: &str,
@@ -112,8 +112,9 @@ impl Client {
         }
     }
 
-    /// Changes the access list. Returns once no node serves a client by the list before; that takes up to 11 s if a node
-    /// does not answer. Returns the nodes that did not: they serve no client until they have the new list.
+    /// Changes the access list and waits until no node uses the old list, which takes up to 11 s if
+    /// a node is unresponsive. Returns the unresponsive nodes; they do not serve clients until they
+    /// have the new list.
     pub async fn change_access(&self, change: AccessChange) -> Result<Vec<NodeId>, RequestError> {
         let request = Request::ChangeAccess(change);
         match self.link().ask_any_at_length(CHANGE_TAKES, &request).await? {

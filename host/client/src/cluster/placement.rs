@@ -1,8 +1,7 @@
-//! Changes of placement: the nodes of a cluster, and the nodes of each replica.
+//! Changes to cluster membership and replica placement.
 //!
-//! Promises that a change that was answered is part of the placement map, in one step. The cluster then
-//! moves replicas in the background; [`Client::settle`] waits for them. The same request again does no
-//! harm.
+//! Guarantees that an acknowledged change was applied atomically to the placement map. Replicas
+//! then move in the background; [`Client::settle`] waits for them. Requests are idempotent.
 
 use std::time::Duration;
 
@@ -15,18 +14,18 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::error::*;
 
-/// Interval at which a client that waits for replicas asks for the map.
+/// Interval at which a waiting client polls the placement map.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Client {
-    /// Lets the node at `address` in, and returns its id. Shards with too few replicas get one there.
+    /// Adds the node at `address` and returns its id. Under-replicated shards get a replica on it.
     pub async fn add_node(&self, address: &PeerAddr) -> Result<NodeId, RequestError> {
         Ok(self.ask_to_join(address, None).await?.0)
     }
 
-    /// As [`Self::add_node`], for the node itself, which proves that it has its `secret`. The key
-    /// `operator` is an administrator while the node is a member. Also returns the keys that are
-    /// administrators until the cluster has an access list.
+    /// Like [`Self::add_node`], but called by the joining node, which proves that it holds
+    /// `secret`. The `operator` key is an administrator while the node is a member. Also returns
+    /// the keys that are administrators until the cluster has an access list.
     pub async fn join_node(
         &self,
         address: &PeerAddr,
@@ -53,13 +52,14 @@ impl Client {
         Ok((node, clients.iter().map(|key| PeerId::from_bytes(*key.as_bytes())).collect()))
     }
 
-    /// Moves the replicas of a node to other nodes, as far as others can take them, and then removes the
-    /// node. Refused for a healthy node while another is down, or if no node can take its replicas.
+    /// Moves a node's replicas to other nodes where possible, then removes it. Rejected for a
+    /// healthy node while another is down, or if no node can take its replicas.
     pub async fn remove_node(&self, node: NodeId) -> Result<(), RequestError> {
         self.place(PlacementChange::RemoveNode { node, force: false }).await.map(|_| ())
     }
 
-    /// As [`Self::remove_node`], even if it lowers the fault tolerance. Each shard must keep a quorum.
+    /// Like [`Self::remove_node`], even if it reduces fault tolerance. Each shard must keep a
+    /// quorum.
     pub async fn force_remove_node(&self, node: NodeId) -> Result<(), RequestError> {
         self.place(PlacementChange::RemoveNode { node, force: true }).await.map(|_| ())
     }
@@ -74,14 +74,13 @@ impl Client {
         self.place(PlacementChange::Move { shard, from, to }).await.map(|_| ())
     }
 
-    /// Evens out the number of replicas of each node. Leaves alone the shards with a replica under way:
-    /// ask again once it arrived.
+    /// Balances replica counts across nodes. Skips shards with a move in progress; call again once
+    /// it completes.
     pub async fn rebalance(&self) -> Result<(), RequestError> {
         self.place(PlacementChange::Rebalance).await.map(|_| ())
     }
 
-    /// Returns the leader of a shard, as far as the nodes with a replica know it; `None` if no node leads
-    /// at the moment.
+    /// Returns a shard's leader as known to its replicas, or `None` if there currently is none.
     pub async fn leader(&self, shard: ShardId) -> Result<Option<NodeId>, RequestError> {
         let at = usize::from(shard.get());
         let info = self.cluster().await?;
@@ -116,8 +115,8 @@ impl Client {
         }
     }
 
-    /// Waits until the placement map, with every change that this client made, satisfies `is_settled`;
-    /// asks the nodes in turn. Has no time limit of its own: the time of a copy grows with the state.
+    /// Polls the nodes in turn until the placement map includes this client's changes and satisfies
+    /// `is_settled`. Has no timeout, because copy time grows with the size of the state.
     pub async fn settle(
         &self,
         is_settled: impl Fn(&ClusterInfo) -> bool,

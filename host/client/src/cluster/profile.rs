@@ -1,4 +1,4 @@
-//! Profiles: the settings with which functions run. They decide outcomes, as code and input do.
+//! Profiles: the execution settings for functions. Like code and input, they affect outcomes.
 
 use aspen_core::ids::{NodeId, ProfileId, ShardId};
 use aspen_core::protocol::{ErrorReply, NodeStatus, Request, Response};
@@ -9,9 +9,9 @@ use crate::error::*;
 /// The profiles of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profiles {
-    /// The profiles of the shards, as their leaders say; several while a switch is under way.
+    /// The profiles reported by shard leaders. There are several during a switch.
     pub present: Vec<ProfileId>,
-    /// The newest profile that every node that answers can run.
+    /// The newest profile that all responding nodes support.
     pub newest: Option<ProfileId>,
     /// The profiles that each node can run.
     pub of_nodes: Vec<(NodeId, Vec<ProfileId>)>,
@@ -35,7 +35,7 @@ impl Profiles {
 }
 
 impl Client {
-    /// Returns the profiles that functions run with and could run with, as far as nodes answer. Fails if none does.
+    /// Returns the active and supported profiles of responding nodes. Fails if none responds.
     pub async fn profiles(&self) -> Result<Profiles, RequestError> {
         let (mut nodes, mut failed) = (vec![], None);
         for (_, status) in self.status().await {
@@ -50,10 +50,11 @@ impl Client {
         }
     }
 
-    /// Lets functions run with another profile, shard by shard. A shard refuses if a node with a replica
-    /// does not say that it can run the profile. Shards that were switched before stay switched; the same
-    /// request again switches the rest. From then on no node can go back to a program that does not know
-    /// the profile. The cluster also takes the newest version of the protocol, for which all nodes must answer.
+    /// Switches functions to another profile, shard by shard. A shard refuses unless all its
+    /// replicas report support for the profile. After a partial failure, repeat the request to
+    /// switch the remaining shards. Nodes cannot then be downgraded to a binary without the
+    /// profile. The cluster also adopts the newest protocol version, which requires all nodes to
+    /// respond.
     pub async fn switch_profile(&self, profile: ProfileId) -> Result<(), RequestError> {
         let switched = self.on_each_shard(|shard| async move {
             match self.ask(shard, &Request::SwitchProfile { shard, profile }).await? {
@@ -62,7 +63,8 @@ impl Client {
             }
         });
         switched.await?;
-        // A node requires only the version that it knows itself, and the newest node may lead no shard.
+        // A node can require only a version that it supports, and the newest node might not lead
+        // any shard.
         let again = Request::SwitchProfile { shard: ShardId::new(0), profile };
         for (_, answer) in self.ask_every_node(&again, Some).await {
             if let Err(RequestError::Refused { refused: ErrorReply::Invalid { .. } }) = answer {

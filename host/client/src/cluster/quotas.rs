@@ -1,6 +1,6 @@
-//! Quotas: bounds on the keys and bytes that are stored under a prefix.
+//! Quotas: limits on the keys and bytes stored under a prefix.
 //!
-//! A change goes to one shard after the other: the same request again does what an error left.
+//! Changes are applied shard by shard. After an error, repeat the request to finish.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +12,26 @@ use aspen_core::state::{Amount, Quota, QuotaLimit};
 use crate::client::Client;
 use crate::error::*;
 
-/// A quota and its use, over all shards.
+/// A quota and its usage across all shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaUsage {
     pub prefix: Pattern,
     pub limit: QuotaLimit,
-    /// The sum over all shards; each shard tells its use at a moment of its own.
+    /// The sum over all shards, each sampled at a different time.
     pub used: Amount,
-    /// The use of the fullest shard, in percent of its share: that shard refuses first.
+    /// The fullest shard's usage as a percentage of its share. That shard rejects writes first.
     pub fullest_percent: u64,
-    /// False while keys from before the quota are counted: the use is too low until then.
+    /// False while preexisting keys are being counted. Usage is underreported until then.
     pub is_counted: bool,
-    /// False if a change was interrupted: some shards have another limit, or none.
+    /// False if an interrupted change left some shards with a different limit, or none.
     pub is_everywhere: bool,
 }
 
 impl Client {
-    /// Bounds the keys that begin as `prefix` does; `None` removes the bound. A write above the bound fails with
-    /// [`crate::Refusal::OverQuota`]. Keys that exist stay, and are counted in the background.
+    /// Sets a quota on `prefix`; `None` removes it. A write that exceeds it fails with
+    /// [`crate::Refusal::OverQuota`]. Existing keys are kept and counted in the background.
     ///
-    /// A prefix without a whole tag lies on all shards, and each shard has an equal share of the limit.
+    /// A prefix without a complete tag spans all shards, which share the limit equally.
     pub async fn set_quota(
         &self,
         prefix: &Pattern,
@@ -44,7 +44,8 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the quotas in order of prefixes: all for an observer, else those whose keys this client may read or write.
+    /// Returns quotas in prefix order. Observers see all of them; other clients see those on keys
+    /// that they can read or write.
     pub async fn quotas(&self) -> Result<Vec<QuotaUsage>, RequestError> {
         let asked = self.ask_all_shards(|shard| async move {
             match self.ask(shard, &Request::Quotas { shard }).await {

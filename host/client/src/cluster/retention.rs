@@ -1,4 +1,4 @@
-//! The retention of changes: how long every shard keeps them.
+//! Change log retention.
 
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::protocol::{Command, Request, Response};
@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::error::*;
 
 impl Client {
-    /// Changes the bounds of the change log of every shard, one after the other. Changes beyond narrower bounds are
-    /// forgotten at once. After an error, the same request changes the remaining shards.
+    /// Sets the change log retention of each shard in turn. Changes outside the new limits are
+    /// discarded immediately. After an error, repeat the request to update the remaining shards.
     pub async fn retain(&self, retention: Retention) -> Result<(), WriteError> {
         let command = Command::Retain(retention);
         self.on_each_shard(|shard| self.must_propose(shard, &command)).await.map(|_| ())
@@ -26,8 +26,8 @@ impl Client {
         .await
     }
 
-    /// Returns the changes of a shard's aliases, schedules, quotas and retention that are later
-    /// than `after`, the oldest first. Needs the permission `backup`.
+    /// Returns changes to a shard's aliases, schedules, quotas and retention since `after`, oldest
+    /// first. Requires the `backup` permission.
     pub async fn catalog_log(
         &self,
         shard: ShardId,

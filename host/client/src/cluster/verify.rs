@@ -1,9 +1,8 @@
 //! Verification: comparing the whole state of all replicas of a shard, as of one log entry.
 //!
-//! Promises that the hashes compared are of the same entry, and that each replica of the placement map is
-//! named, with its hash or the reason why it has none. The shard works on meanwhile; every replica reads
-//! its whole state once. Leaves out the repair of a difference, and damage of the log's bytes: they have
-//! checksums of their own.
+//! Guarantees that all hashes are taken at the same entry, and that every replica in the placement
+//! map is reported with a hash or an error. The shard remains available while each replica reads
+//! its state once. Out of scope: repair, and corruption of the log, which has its own checksums.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -20,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::Client;
 use crate::error::*;
 
-/// First pause before a replica is asked again; doubles up to [`PAUSE_MAX`].
+/// Initial polling interval; doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// See [`PAUSE_MIN`].
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -49,31 +48,32 @@ pub struct ReplicaVerification {
 /// Why a replica has no hash.
 #[derive(Snafu)]
 pub enum VerificationError {
-    /// The node does not answer.
+    /// The node did not respond.
     #[snafu(display("it does not answer: {last}"))]
     NotReached {
         /// The failure of the last attempt.
         last: String,
     },
-    /// The replica did not apply the entry, nor any other, for the client's time limit.
+    /// The replica applied no entries within the client's timeout.
     #[snafu(display("it is behind: entry {} is the last that it has applied", applied.get()))]
     Lags {
         /// The last entry that it has applied.
         applied: LogIndex,
     },
-    /// The replica did not read one key in the client's time limit: others are verified on its node.
+    /// The replica read no keys within the timeout, because its node is verifying others.
     #[snafu(display("it made no progress in {waited:?}"))]
     Stalled {
         /// The longest time that the client waits.
         waited: Duration,
     },
-    /// The replica restarted, got beyond the entry by a snapshot, or began two other verifications since.
+    /// The replica restarted, skipped the entry via a snapshot, or has since started two other
+    /// verifications.
     #[snafu(display("it restarted meanwhile, or took a snapshot: verify again"))]
     Gone,
-    /// The replica failed. A damaged row that was found is a failure too.
+    /// The replica failed or found a corrupt row.
     #[snafu(display("it has failed: {reason}"))]
     ReplicaFailed {
-        /// The node's own words.
+        /// The node's error message.
         reason: String,
     },
 }
@@ -86,7 +86,7 @@ pub struct VerifyProgress {
     pub shard: ShardId,
     /// Keys read.
     pub keys: u64,
-    /// Keys in all, as far as known.
+    /// Total number of keys, where known.
     pub of: u64,
 }
 
@@ -98,8 +98,8 @@ impl ShardVerification {
         hashes().find(|hash| count(hash) > self.replicas.len() / 2)
     }
 
-    /// Returns the nodes whose hash is not that of the majority. Without a majority: all nodes with a
-    /// hash, if the hashes are not all equal.
+    /// Returns the nodes whose hash differs from the majority's. If there is no majority and the
+    /// hashes disagree, returns all nodes with a hash.
     pub fn differing(&self) -> Vec<NodeId> {
         let hashes = || {
             let hash =
@@ -125,12 +125,12 @@ impl Client {
         self.on_each_shard(|shard| self.verify_shard(shard, |_| {})).await
     }
 
-    /// Compares the replicas of one shard, and tells their progress meanwhile. Takes the time that they
-    /// need to read; gives up a replica that makes no progress for the client's time limit.
+    /// Compares one shard's replicas and reports progress. Waits as long as they need, but gives up
+    /// on a replica that makes no progress within the client's timeout.
     pub async fn verify_shard(
         &self,
         shard: ShardId,
-        tell: impl Fn(VerifyProgress),
+        report: impl Fn(VerifyProgress),
     ) -> Result<ShardVerification, RequestError> {
         let index = match self.ask(shard, &Request::Verify { shard }).await? {
             Response::Verifying { index } => index,
@@ -140,15 +140,17 @@ impl Client {
         let nodes = placement.replicas(shard).context(ProtocolSnafu)?.now.iter();
         let nodes = nodes.filter_map(|node| Some((*node, placement.address(*node)?)));
         let progress = Mutex::new(BTreeMap::new());
-        let told = |node: NodeId, keys: u64, of: u64| {
+        let reported = |node: NodeId, keys: u64, of: u64| {
             let mut progress = progress.lock().expect("no panic while the lock is held");
             progress.insert(node, (keys, of));
             let sum = progress.values().fold((0, 0), |sum, (keys, of)| (sum.0 + keys, sum.1 + of));
-            tell(VerifyProgress { shard, keys: sum.0, of: sum.1 });
+            report(VerifyProgress { shard, keys: sum.0, of: sum.1 });
         };
         let asked = nodes.map(async |(node, address)| {
             let found = match address.parse() {
-                Ok(at) => self.verified(shard, index, &at, |keys, of| told(node, keys, of)).await,
+                Ok(at) => {
+                    self.verified(shard, index, &at, |keys, of| reported(node, keys, of)).await
+                }
                 Err(_) => NotReachedSnafu { last: "its address cannot be read" }.fail(),
             };
             ReplicaVerification { node, address: address.to_string(), found }
@@ -156,13 +158,13 @@ impl Client {
         Ok(ShardVerification { shard, index, replicas: join_all(asked).await })
     }
 
-    /// Asks one replica until it has the hash. A node that does not answer is asked once more.
+    /// Polls a replica until it has the hash. Retries once if the node does not respond.
     async fn verified(
         &self,
         shard: ShardId,
         index: LogIndex,
         address: &PeerAddr,
-        tell: impl Fn(u64, u64),
+        report: impl Fn(u64, u64),
     ) -> Result<StateHash, VerificationError> {
         let (request, limit) = (Request::Verified { shard, index }, self.link().limit());
         let (mut before, mut since) = (None, Instant::now());
@@ -178,14 +180,14 @@ impl Client {
             is_silent = found.is_none();
             match found {
                 Some(Verification::Done(hash)) => {
-                    tell(hash.keys, hash.keys);
+                    report(hash.keys, hash.keys);
                     return Ok(hash);
                 }
                 Some(Verification::Unknown) => return GoneSnafu.fail(),
                 Some(Verification::Failed { reason }) => {
                     return ReplicaFailedSnafu { reason }.fail();
                 }
-                Some(Verification::Running { keys, of }) => tell(keys, of),
+                Some(Verification::Running { keys, of }) => report(keys, of),
                 Some(Verification::Behind { .. }) | None => {}
             }
             if found.is_some() && found != before {
@@ -214,8 +216,8 @@ fn not_reached(error: RequestError) -> VerificationError {
 mod tests {
     use super::*;
 
-    /// Replicas by the first byte of their hashes, `None` for one that was not reached; then the hash of
-    /// the majority, the nodes that differ, and the verdict.
+    /// `found` holds the first hash byte of each replica, or `None` if unreachable. The other
+    /// arguments are the expected results.
     fn check(found: &[Option<u8>], majority: Option<u8>, differing: &[u64], is_equal: bool) {
         let replica = |(at, first): (usize, &Option<u8>)| ReplicaVerification {
             node: NodeId::new(at as u64 + 1),
@@ -240,7 +242,7 @@ mod tests {
         check(&[Some(1), Some(1), Some(1)], Some(1), &[], true);
         check(&[Some(1), Some(2), Some(1)], Some(1), &[2], false);
         check(&[Some(1), Some(1), None], Some(1), &[], false);
-        // One of three says nothing of the others; two that differ do.
+        // One hash out of three proves nothing; two different hashes do.
         check(&[Some(1), None, None], None, &[], false);
         check(&[Some(1), None, Some(2)], None, &[1, 3], false);
         check(&[Some(1), Some(2)], None, &[1, 2], false);

@@ -1,13 +1,13 @@
-//! Consumers in a restored cluster: their cursors are places in the changes of the old cluster.
+//! Consumers in a restored cluster, whose cursors point into the old cluster's change log.
 //!
 //! ```text
 //! old cluster   .. cursor .... moment of the backup
-//!                     untold  | new cluster: its changes begin here
+//!                     missed  | new cluster: its changes begin here
 //! ```
 //!
-//! A backup has records and no change log, so nobody can tell a consumer the changes after its cursor. Promises that such a
-//! consumer stays paused until an operator decides, and that the operator sees every key with an untold write. Leaves out
-//! untold removals: no record shows them.
+//! A backup contains records but no change log, so changes after a cursor cannot be delivered.
+//! Guarantees that the consumer stays paused until an operator resumes it, and that the operator
+//! sees every key with a missed write. Out of scope: missed deletes, which leave no record.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +20,19 @@ use crate::error::*;
 use crate::scan::ScanOptions;
 use crate::watch::{WatchFrom, WatchOptions};
 
-/// A consumer that waits after a restore.
+/// A consumer that is paused after a restore.
 #[derive(Clone, Debug)]
 pub struct PausedConsumer {
     pub name: String,
     cursor: Item,
-    /// The place in the old cluster.
+    /// The position in the old cluster.
     place: WatchToken,
-    /// The oldest place in this cluster.
+    /// The oldest position in this cluster.
     start: WatchToken,
 }
 
 impl Client {
-    /// Returns the consumers that are paused since a restore, in order of names.
+    /// Returns the consumers paused by a restore, sorted by name.
     pub async fn paused_consumers(&self) -> Result<Vec<PausedConsumer>, RequestError> {
         let mut paused = vec![];
         for cursor in self.cursors().await? {
@@ -49,7 +49,8 @@ impl Client {
         Ok(paused)
     }
 
-    /// Returns the cursors of all consumers. Skips the other keys with their tags: effects, which may be millions.
+    /// Returns all consumer cursors. Skips effect keys with the same tags, of which there may be
+    /// millions.
     pub(super) async fn cursors(&self) -> Result<Vec<Item>, RequestError> {
         let first = || ScanOptions { limit: 1, ..ScanOptions::default() };
         let (mut rest, mut cursors) = (KeyRange::prefix(TAG), vec![]);
@@ -70,23 +71,23 @@ impl Client {
 }
 
 impl PausedConsumer {
-    /// Calls `found` with each key whose last write the consumer was not told and will not be told, in order. After a
-    /// restore to another number of shards these are all restored keys of its range.
-    pub async fn untold(
+    /// Calls `found`, in key order, for each key whose last write will never be delivered. After a
+    /// restore to a different shard count, that is every restored key in the range.
+    pub async fn missed(
         &self,
         client: &Client,
         mut found: impl FnMut(Key),
     ) -> Result<(), RequestError> {
         let open = |token: &WatchToken| token.clone().open(token.cluster()).map_err(Invalid::from);
-        let ((range, told), (_, start)) = (open(&self.place)?, open(&self.start)?);
-        let (told, start) = (BTreeMap::from_iter(told), BTreeMap::from_iter(start));
+        let ((range, reported), (_, start)) = (open(&self.place)?, open(&self.start)?);
+        let (reported, start) = (BTreeMap::from_iter(reported), BTreeMap::from_iter(start));
         let options = ScanOptions { keys_only: true, ..ScanOptions::default() };
         let mut scan = client.scan_stream(range, options).await?;
         while let Some(items) = scan.next_page().await? {
             for Item { key, record } in items {
                 let (shard, written) =
                     (client.router().shard(key.as_bytes()), Some(&record.mod_revision));
-                if told.get(&shard) < written
+                if reported.get(&shard) < written
                     && written <= start.get(&shard)
                     && !is_of_consumer(key.as_bytes())
                 {
@@ -97,7 +98,7 @@ impl PausedConsumer {
         Ok(())
     }
 
-    /// Lets the consumer go on with the oldest change of this cluster. A cursor that has moved meanwhile stays.
+    /// Resumes the consumer at this cluster's oldest change, unless its cursor has since moved.
     pub async fn unpause(&self, client: &Client) -> Result<(), WriteError> {
         let Item { key, record } = &self.cursor;
         let moved = client

@@ -1,4 +1,4 @@
-//! The progress of all consumers, for health checks. It only reads.
+//! Read-only consumer progress, for health checks.
 
 use aspen_core::ids::Timestamp;
 use futures::FutureExt;
@@ -8,11 +8,11 @@ use crate::client::Client;
 use crate::error::RequestError;
 use crate::watch::{WatchFrom, WatchOptions};
 
-/// How far a consumer has come.
+/// A consumer's progress through the change log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerProgress {
-    /// No change waits for it.
+    /// No changes are pending.
     Current,
     /// The commit time of the oldest change that it has not committed.
     Behind(Timestamp),
@@ -23,8 +23,8 @@ pub enum ConsumerProgress {
 }
 
 impl Client {
-    /// Returns the name and the progress of each consumer, in order of names. Needs the permission
-    /// to read the cursors and the ranges of the consumers.
+    /// Returns each consumer's progress, sorted by name. Requires read permission on the cursors
+    /// and on the consumers' ranges.
     pub async fn consumers(&self) -> Result<Vec<(String, ConsumerProgress)>, RequestError> {
         let mut all = vec![];
         for cursor in self.cursors().await? {

@@ -1,7 +1,6 @@
 //! Components and the aliases that point to them: listing, describing, pointing, removing.
 //!
-//! A change goes to one shard after the other: a change that fails half-way is done on some shards, and
-//! the same request again does the rest.
+//! Changes are applied shard by shard. After a partial failure, repeat the request to finish.
 
 use aspen_core::function::Manifest;
 use aspen_core::ids::{ComponentHash, ShardId};
@@ -15,13 +14,13 @@ use crate::error::*;
 use crate::functions::calls::to_component;
 
 impl Client {
-    /// Points a name to a component that was uploaded before, on every shard.
+    /// Points an alias to a previously uploaded component on every shard.
     pub async fn point(&self, name: &str, component: ComponentHash) -> Result<(), WriteError> {
         self.point_by(&Command::Point { name: to_name(name)?, component, source: None }).await
     }
 
-    /// Removes a name from every shard, and the components that no other name has or had. Returns false
-    /// if no such name exists.
+    /// Removes an alias from every shard, along with components that no other alias or its history
+    /// references. Returns false if the alias does not exist.
     pub async fn remove_name(&self, name: &str) -> Result<bool, WriteError> {
         let remove = &Command::RemoveName { name: to_name(name)? };
         let existed = self.on_each_shard(|shard| async move {
@@ -33,9 +32,9 @@ impl Client {
         Ok(existed.await?.contains(&true))
     }
 
-    /// Sends a share of a name's calls to another uploaded component, on every shard. The share is in
-    /// tags of keys of a hundred (1 to 100); `None` ends it, as [`Self::point`] and [`Self::upload`] do.
-    /// Calls whose keys have one tag always go to the same component.
+    /// Routes a percentage (1 to 100) of an alias's key tags to another uploaded component, on
+    /// every shard. `None` removes the canary, as do [`Self::point`] and [`Self::upload`]. Calls
+    /// with the same key tag always run the same component.
     pub async fn canary(
         &self,
         name: &str,
@@ -44,9 +43,9 @@ impl Client {
         self.point_by(&Command::Canary { name: to_name(name)?, canary: share, source: None }).await
     }
 
-    /// Gives `name` a component from the history of the name `source`: as [`Self::point`] does, or
-    /// with `percent` as [`Self::canary`] does. Unlike those, it keeps the default key scope that
-    /// the component has under `source` when an administrator calls it.
+    /// Assigns `name` a component from the history of the alias `source`, like [`Self::point`], or
+    /// like [`Self::canary`] if `percent` is set. Unlike those, it keeps the component's default
+    /// key scope from `source` when an administrator calls it.
     ///
     /// # Errors
     /// `ComponentUnknown` if `source` does not have the component.
@@ -65,7 +64,7 @@ impl Client {
         self.point_by(&command).await
     }
 
-    /// Proposes on every shard a command that changes the component of a name.
+    /// Proposes an alias change on every shard.
     async fn point_by(&self, command: &Command) -> Result<(), WriteError> {
         let pointed = self.on_each_shard(|shard| async move {
             match self.must_propose(shard, command).await? {
@@ -76,7 +75,7 @@ impl Client {
         pointed.await.map(|_| ())
     }
 
-    /// Returns the components that a name points to and pointed to.
+    /// Returns an alias's current and previous components.
     pub async fn history(&self, name: &str) -> Result<Alias, RequestError> {
         let request = Request::History { name: to_name(name)? };
         match self.ask(ShardId::new(0), &request).await? {
@@ -85,7 +84,7 @@ impl Client {
         }
     }
 
-    /// Returns the names and the components that they point to.
+    /// Returns all aliases and their components.
     pub async fn components(&self) -> Result<Vec<ComponentInfo>, RequestError> {
         match self.ask(ShardId::new(0), &Request::Components).await? {
             Response::Components(components) => Ok(components),

@@ -1,7 +1,7 @@
-//! Calls of functions: through the log, as a query, or as a dry run.
+//! Function calls: replicated calls, queries and dry runs.
 //!
-//! Promises that a call is applied exactly once; queries and dry runs change nothing. Leaves out the
-//! components that are called (`functions/aliases.rs`, `functions/upload.rs`).
+//! Guarantees that a call is applied exactly once, and that queries and dry runs change nothing.
+//! Out of scope: managing components (`functions/aliases.rs`, `functions/upload.rs`).
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use crate::error::*;
 /// The result of a function.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallReply {
-    /// The value returned; of a `result` type the payload of `ok`.
+    /// The return value, or the `ok` payload for a `result` type.
     pub value: Option<Val>,
-    /// The shard's revision after it.
+    /// The shard's revision after the call.
     pub revision: Revision,
     /// Fuel used.
     pub fuel: Fuel,
@@ -33,10 +33,10 @@ pub struct CallReply {
     pub writes: u32,
 }
 
-/// The result of a function that changed nothing.
+/// The result of a read-only function.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryReply {
-    /// The value returned; of a `result` type the payload of `ok`.
+    /// The return value, or the `ok` payload for a `result` type.
     pub value: Option<Val>,
     /// The shard's revision that the function saw.
     pub revision: Revision,
@@ -54,8 +54,8 @@ pub struct DryRunReply {
 }
 
 impl Client {
-    /// Calls a function of the component with this name, on the shard where `key` lives. A text like
-    /// `sha256:9f86d0...` names one component and no other.
+    /// Calls a function on the shard that owns `key`. The component is given by alias, or pinned by
+    /// a hash such as `sha256:9f86d0...`.
     pub async fn call(
         &self,
         component: &str,
@@ -84,12 +84,12 @@ impl Client {
         self.propose_call(shard, write).await
     }
 
-    /// Calls a function that may touch keys of any shard; the shard of `key` coordinates.
+    /// Calls a function that may access keys on any shard. The shard that owns `key` coordinates.
     ///
-    /// The function runs outside the log on the present state, and commits as a transaction across
-    /// shards; it runs again while its reads change. The call is applied exactly once and at one moment
-    /// like any other call, but more slowly, and under contention it may give up. A range that it scans is
-    /// read on all shards, up to 16, unless a whole `{tag}` keeps it on one.
+    /// The function runs outside the log against the current state and commits as a cross-shard
+    /// transaction, retrying if its reads change. Like any call, it is applied atomically and
+    /// exactly once, but it is slower and may fail under contention. A scan reads all shards, up to
+    /// 16, unless a complete `{tag}` limits it to one.
     pub async fn call_across(
         &self,
         component: &str,
@@ -99,11 +99,11 @@ impl Client {
     ) -> Result<CallReply, CallError> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
         let shard = self.router().shard(call.key.as_bytes());
-        let across = |request| Request::CallAcross { shard, request, call: call.clone() };
+        let across = |request| Request::CrossShardCall { shard, request, call: call.clone() };
         self.propose_call(shard, across).await
     }
 
-    /// Proposes a call. If the function failed, the shard is asked for the log lines, which tell the cause.
+    /// Proposes a call. If the function faults, fetches its log lines to report the cause.
     async fn propose_call(
         &self,
         shard: ShardId,
@@ -117,10 +117,10 @@ impl Client {
         reply(outcome, log)
     }
 
-    /// Runs a function that only reads, on the state of the shard where `key` lives, without the log.
+    /// Runs a read-only function on the shard that owns `key`, bypassing the log.
     ///
-    /// A function that writes is refused ([`aspen_core::protocol::ErrorReply::QueryWrites`]). With [`crate::stale`]
-    /// any replica of the shard answers.
+    /// A function that writes is rejected ([`aspen_core::protocol::ErrorReply::QueryWrites`]). With
+    /// [`crate::stale`], any replica can serve the query.
     pub async fn query(
         &self,
         component: &str,
@@ -133,8 +133,8 @@ impl Client {
         self.run_query(call, consistency, false, None).await?.try_into()
     }
 
-    /// Runs a function that only reads, on the shard of `key` as it was at a moment. `component` means what it means
-    /// now, so a new version of a function can look at old data.
+    /// Runs a read-only function against a historical state of the shard that owns `key`.
+    /// `component` resolves to its current version, so new code can read old data.
     pub async fn query_at(
         &self,
         component: &str,
@@ -147,7 +147,7 @@ impl Client {
         self.run_query(call, Consistency::Linearizable, false, Some(at)).await?.try_into()
     }
 
-    /// Returns the result that a call would have now, and all that it would do; nothing changes.
+    /// Returns the result and effects that a call would have, without applying them.
     pub async fn dry_run(
         &self,
         component: &str,
@@ -159,25 +159,25 @@ impl Client {
         let ran = self.run_query(call, Consistency::Linearizable, true, None).await?;
         match ran.dry_run {
             Some(_) => Ok(ran.into()),
-            // Only a refusal comes without it.
+            // It is absent only for a refusal.
             None => reply(ran.outcome, vec![]).and(Err(RequestError::Protocol.into())),
         }
     }
 
-    /// Makes a call of the past again, without effect: once with the component that it had, and once with another one.
-    /// Both see the state before the call, its caller, its time, and the same chance. The call is the one that made this
-    /// revision: a [`Cause::CallWithArguments`] in the change log.
+    /// Replays a past call without side effects, once with its original component and once with
+    /// another. Both see the same prior state, caller, timestamp and random seed. The call is
+    /// identified by the revision it created, a [`Cause::CallWithArguments`] in the change log.
     ///
     /// [`Cause::CallWithArguments`]: aspen_core::change::Cause::CallWithArguments
-    pub async fn rehearse(
+    pub async fn replay_call(
         &self,
         shard: ShardId,
         revision: Revision,
         component: ComponentHash,
     ) -> Result<(DryRunReply, DryRunReply), RequestError> {
-        let request = Request::Rehearse { shard, revision, component };
+        let request = Request::ReplayCall { shard, revision, component };
         match self.ask(shard, &request).await.map_err(|error| error.about(shard))? {
-            Response::Rehearsed(ran) => Ok((ran.was.into(), ran.now.into())),
+            Response::ReplayedCall(ran) => Ok((ran.was.into(), ran.now.into())),
             _ => ProtocolSnafu.fail(),
         }
     }
@@ -193,7 +193,7 @@ impl Client {
         let query = Query { shard, call, consistency, dry_run };
         let request = match at {
             None => Request::Query(query),
-            Some(at) => Request::QueryPast { query, at },
+            Some(at) => Request::QueryHistorical { query, at },
         };
         let answer = self.ask_for(shard, &request, consistency).await;
         match answer.map_err(|error| error.about(shard))? {
@@ -242,7 +242,7 @@ pub(crate) fn to_call(
     Ok(Call { key, component, function, args, reads, scope: Default::default() })
 }
 
-/// Returns the reply of a call; `log` are the lines of a call that failed.
+/// Converts an outcome to a reply. `log` holds the log lines of a failed call.
 fn reply(outcome: Outcome, log: Vec<String>) -> Result<CallReply, CallError> {
     match outcome {
         Outcome::Returned { revision, values, fuel, writes } => {

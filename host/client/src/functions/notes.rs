@@ -1,8 +1,8 @@
-//! Notes of calls: their log lines, and figures of each function.
+//! Call logs and per-function metrics.
 //!
-//! Promises each call once, also when the leader changes between two questions: a position names log
-//! entries, which all replicas count alike. A replica's notes begin when it is opened and are bounded, so
-//! lines may be gone. Leaves out calls across shards and queries; a dry run has its own lines.
+//! Guarantees that no call is reported twice, even across leader changes, because positions are log
+//! indexes. A replica's call log is bounded and starts empty when it opens, so lines may be lost.
+//! Out of scope: cross-shard calls, queries, and dry runs, which return their own lines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use crate::functions::calls::to_component;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition(BTreeMap<ShardId, LogIndex>);
 
-/// The time that a caller waits for the log lines of a call that failed: the failure itself is known.
+/// How long to wait for the log lines of a call that is already known to have failed.
 const NOTE_TAKES: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// Returns the log lines of a call that faulted; none if no node can tell.
+    /// Returns the log lines of a faulted call, or none if they are unavailable.
     pub(crate) async fn lines_of(&self, shard: ShardId, request: RequestId) -> Vec<String> {
         let request = Request::Note { shard, request };
         match timeout(NOTE_TAKES, self.ask(shard, &request)).await {
@@ -35,9 +35,8 @@ impl Client {
         }
     }
 
-    /// Returns the notes of calls that logged or faulted since `position`, by entry time, and moves the
-    /// position on. `component` limits them to one component: the name that it was called by, or `sha256:`
-    /// and its hash.
+    /// Returns the calls that logged or faulted since `position`, in entry time order, and advances
+    /// the position. `component` filters by the alias used in the call, or by `sha256:` and a hash.
     pub async fn logs(
         &self,
         component: Option<&str>,
@@ -66,8 +65,8 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns figures of each function that was called, of all shards together, since their leaders'
-    /// processes began. If functions are many, only those that each shard called first have figures.
+    /// Returns per-function metrics for all shards combined, since their leaders' processes
+    /// started. If there are many functions, each shard tracks only those called first.
     pub async fn statistics(&self) -> Result<Vec<FunctionStatistics>, RequestError> {
         let of_shard = async |shard| match self.ask(shard, &Request::Statistics { shard }).await? {
             Response::Statistics(statistics) => Ok(statistics),

@@ -1,4 +1,4 @@
-//! Schedules: functions that the cluster calls by itself, at one moment or again and again.
+//! Schedules: one-time or recurring function calls that the cluster runs automatically.
 //!
 //! ```no_run
 //! # async fn example(client: aspen_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -33,8 +33,8 @@ use crate::functions::calls::{to_call, to_component};
 pub struct ScheduledCall(Call);
 
 impl ScheduledCall {
-    /// Makes a call of a function on the shard where `key` lives. `component` is a name, whose component
-    /// is looked up at each run, or `sha256:` and a hash.
+    /// Creates a call on the shard that owns `key`. `component` is an alias, resolved on each run,
+    /// or `sha256:` and a hash.
     pub fn new(
         component: &str,
         function: &str,
@@ -46,13 +46,13 @@ impl ScheduledCall {
 }
 
 impl Client {
-    /// Lets the cluster make a call: first at `first`, then after each `every` (a second at least); only
-    /// once if `every` is `None`. Replaces a schedule of that name on the shard of the call's key. Returns
-    /// the entry time of the first call.
+    /// Schedules a call to run at `first` and then at intervals of `every` (at least one second),
+    /// or only once if `every` is `None`. Replaces any schedule with that name on the key's shard.
+    /// Returns the entry time of the first run.
     ///
-    /// Each run is applied exactly once, in an entry of its own, and its caller is this client. Runs that
-    /// are missed while the shard has no leader count as one. A run that aborts or faults writes nothing;
-    /// the next run comes nevertheless. The function sees the keys of its shard alone.
+    /// Each run is applied exactly once, in its own entry, with this client as the caller. Runs
+    /// missed while the shard has no leader are coalesced into one. A run that aborts or faults
+    /// writes nothing and does not cancel later runs. The function sees only its shard's keys.
     pub async fn schedule(
         &self,
         name: &str,
@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// Ends a schedule on the shard where `key` lives. Returns false if no schedule has this name.
+    /// Cancels a schedule on the shard that owns `key`. Returns false if it does not exist.
     pub async fn unschedule(&self, name: &str, key: impl AsRef<[u8]>) -> Result<bool, WriteError> {
         let name = to_name(name)?;
         let shard = self.router().shard(to_key(key)?.as_bytes());
@@ -80,7 +80,8 @@ impl Client {
         }
     }
 
-    /// Lets the schedules run that a restore has paused, and returns their names. Missed runs count as one.
+    /// Resumes the schedules paused by a restore and returns their names. Missed runs are
+    /// coalesced.
     pub async fn unpause_schedules(&self) -> Result<Vec<Name>, WriteError> {
         let mut paused = self.schedules().await?;
         paused.retain(|(_, schedule)| schedule.is_paused());
@@ -91,7 +92,7 @@ impl Client {
         Ok(paused.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Returns the schedules of all shards, in order of names; linearizable shard by shard.
+    /// Returns all schedules, sorted by name. Linearizable per shard.
     pub async fn schedules(&self) -> Result<Vec<(Name, Schedule)>, RequestError> {
         let of_shard = async |shard| match self.ask(shard, &Request::Schedules { shard }).await? {
             Response::Schedules(schedules) => Ok(schedules),

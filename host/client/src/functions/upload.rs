@@ -1,9 +1,9 @@
-//! Uploads: a component to every shard, in one entry or in parts.
+//! Uploads a component to every shard, in one entry or in parts.
 //!
-//! Promises that the name points to the component on every shard when [`Client::upload`] returns. The
-//! parts that an interrupted upload left on a shard are gone after 15 minutes. A component of up to 2 MiB
-//! goes in one entry; a large one in parts of 1 MiB, and then an entry that puts them together. A shard
-//! that has the component already, from an earlier try or under another name, gets no part.
+//! Guarantees that the alias points to the component on every shard when [`Client::upload`]
+//! returns. Parts left by an interrupted upload expire after 15 minutes. A component of up to 2 MiB
+//! is sent in one entry; a larger one is sent in 1 MiB parts, followed by an entry that assembles
+//! them. No parts are sent to a shard that already has the component.
 
 use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, UPLOAD_PART_BYTES_MAX};
@@ -16,15 +16,15 @@ use crate::arguments::to_name;
 use crate::client::Client;
 use crate::error::*;
 
-/// Times that the parts of one shard are begun anew, if they are gone before the end.
+/// Maximum number of restarts if a shard's parts expire before the upload completes.
 const RESTARTS_MAX: u32 = 2;
 
 /// The progress of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadProgress {
-    /// Bytes that arrived, on all shards together.
+    /// Bytes delivered, summed over all shards.
     pub sent: u64,
-    /// Bytes to send in all: the component's, for each shard.
+    /// Total bytes to send: the component size times the shard count.
     pub total: u64,
 }
 
@@ -38,7 +38,7 @@ impl Client {
         self.upload_with(name, component, |_| {}).await
     }
 
-    /// Uploads as [`Self::upload`]; calls `progress` whenever a part, or a whole component, arrived.
+    /// Like [`Self::upload`], but calls `progress` after each part or whole component is delivered.
     pub async fn upload_with(
         &self,
         name: &str,
@@ -103,7 +103,7 @@ impl Client {
             match self.propose(shard, &finish).await? {
                 Outcome::Uploaded { component: uploaded } if uploaded == component => return Ok(()),
                 Outcome::Pointed => return Ok(()),
-                // The upload took longer than parts are kept.
+                // The parts expired during the upload.
                 Outcome::Refused(Refusal::UploadIncomplete) if restarts < RESTARTS_MAX => {}
                 Outcome::Refused(refusal) => return RefusalSnafu { refusal }.fail(),
                 _ => return Err(RequestError::Protocol.into()),

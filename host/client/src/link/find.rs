@@ -1,7 +1,7 @@
-//! The first answer of a cluster: the nodes are asked side by side.
+//! Cluster discovery with hedged requests.
 //!
-//! Promises that a dead node costs a new client [`NEXT_AFTER`], and that a client whose first node answers
-//! asks no other. Leaves out requests to a shard (`link.rs`).
+//! Guarantees that a dead node delays a new client by only [`NEXT_AFTER`], and that no other node
+//! is contacted if the first responds. Out of scope: requests to a shard (`link.rs`).
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use super::routing::Target;
 use super::{Attempt, Link, PAUSE_MAX, PAUSE_MIN};
 use crate::error::{ProtocolSnafu, RefusedSnafu, RequestError, UnreachableSnafu};
 
-/// The time after which the next node is asked too: more than a live node nearby needs to answer.
+/// Delay before also trying the next node; longer than a healthy nearby node's response time.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 
 impl Link {
-    /// Returns the cluster as the first node that answers knows it, and stays with that node.
+    /// Returns cluster information from the first node to respond, and keeps using that node.
     pub async fn find_cluster(&self) -> Result<ClusterInfo, RequestError> {
         let end = Instant::now() + self.limit;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -30,7 +30,7 @@ impl Link {
                 Err(error @ RequestError::Unreachable { .. }) => error,
                 done => return done,
             };
-            // An attempt that the limit cut short says less than the failure before it.
+            // An attempt cut short by the deadline is less informative than the previous failure.
             let error = before.filter(|_| Instant::now() >= end).unwrap_or(error);
             if Instant::now() + backoff.peek() >= end {
                 return Err(error);
@@ -40,7 +40,7 @@ impl Link {
         }
     }
 
-    /// Asks each node once, a moment after the one before, until one answers.
+    /// Sends staggered requests, one per node, until one responds.
     pub(super) async fn ask_side_by_side(
         &self,
         nodes: &[PeerAddr],
@@ -64,7 +64,7 @@ impl Link {
                     return Ok(info);
                 }
                 Attempt::Done(_) => failed = Some(ProtocolSnafu.build()),
-                // A node denies for itself alone.
+                // A denial applies only to that node.
                 Attempt::Fail(error) => failed = Some(error),
                 Attempt::Later { refused, .. } => failed = Some(RefusedSnafu { refused }.build()),
                 Attempt::Again { why, .. } | Attempt::Unsure { why } => {

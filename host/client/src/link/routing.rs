@@ -1,12 +1,13 @@
-//! The routing table of a client: nodes, replicas and leaders as last heard, and the node to ask next.
+//! The client's routing table: the last known nodes, replicas and leaders, and the node to try
+//! next.
 //!
-//! A node is its key: the latest map says where it is. An answer may name a leader by the address with which
-//! the leader joined.
+//! Nodes are identified by key, and the latest map gives their addresses. A response may refer to a
+//! leader by the address it originally joined with.
 //!
-//! Promises that an older placement map never replaces a newer one, and that a node which failed to
-//! answer is not taken for a leader for [`SHUNNED`], for any node that names it. A node without a replica
-//! answers `NotHere` with its epoch and the nodes that have one; an answer older than the client's own map
-//! does not count. Leaves out asking (`link.rs`).
+//! Guarantees that an older placement map never replaces a newer one, and that redirects to an
+//! unresponsive node are ignored for [`SHUNNED`]. A node without a replica returns `NotHere` with
+//! its epoch and the replicas; this is ignored if the client's map is newer. Out of scope: sending
+//! requests (`link.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,11 +17,11 @@ use aspen_core::protocol::ClusterInfo;
 use aspen_net::PeerAddr;
 use tokio::time::Instant;
 
-/// The time for which a node that did not answer is not taken for a leader: followers name a dead leader
-/// until they elect another, and dialling the dead takes seconds.
+/// How long redirects to an unresponsive node are ignored. Followers point to a dead leader until
+/// the next election, and dialing it takes seconds.
 const SHUNNED: Duration = Duration::from_secs(1);
 
-/// The time for which a node that did not answer is asked last, if others can answer instead.
+/// How long an unresponsive node is tried last when there are alternatives.
 const SUSPECTED: Duration = Duration::from_secs(30);
 
 /// The nodes that can answer a request.
@@ -34,7 +35,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// Returns the shard that the request is about, if it is about one.
+    /// Returns the target shard, if any.
     pub fn shard(self) -> Option<ShardId> {
         match self {
             Target::AnyNode => None,
@@ -45,24 +46,24 @@ impl Target {
 
 /// The routing table. Invariant: `nodes` is never empty.
 pub struct RoutingTable {
-    /// The epoch of the placement map that `nodes` and `replicas` are of; 0 before the first map.
+    /// The epoch of the map that `nodes` and `replicas` came from; 0 before the first map.
     epoch: u64,
     /// The epoch of a map that was announced and not seen yet.
     announced: u64,
     nodes: Vec<PeerAddr>,
-    /// The nodes with a replica of each shard, by the map of that epoch; empty before the first map.
+    /// Each shard's replicas at that epoch; empty before the first map.
     replicas: BTreeMap<ShardId, Vec<PeerAddr>>,
     leaders: BTreeMap<ShardId, PeerAddr>,
-    /// The moment at which a node last failed to answer.
+    /// The last time each node failed to respond.
     failed: BTreeMap<PeerAddr, Instant>,
-    /// The node that is asked questions which any node can answer.
+    /// The node used for requests that any node can serve.
     current: PeerAddr,
-    /// The place, modulo the number of nodes, of the node that comes next if `current` fails.
+    /// The index, modulo the node count, of the node to try if `current` fails.
     turn: usize,
 }
 
 impl RoutingTable {
-    /// Begins with `nodes`, and with one of them by chance.
+    /// Creates a table that starts at a random one of `nodes`.
     pub fn new(nodes: Vec<PeerAddr>) -> Self {
         assert!(!nodes.is_empty(), "a client is given at least one node");
         let turn = rand::random_range(0..nodes.len());
@@ -71,7 +72,7 @@ impl RoutingTable {
         Self { epoch: 0, announced: 0, nodes, replicas, leaders, failed, current, turn }
     }
 
-    /// Returns the nodes as last heard.
+    /// Returns the last known nodes.
     pub fn nodes(&self) -> &[PeerAddr] {
         &self.nodes
     }
@@ -81,34 +82,33 @@ impl RoutingTable {
         self.leaders.contains_key(&shard)
     }
 
-    /// Returns true if another node than `node` leads the shard, as last heard.
+    /// Returns true if the shard's last known leader is a node other than `node`.
     pub fn has_other_leader(&self, shard: ShardId, node: &PeerAddr) -> bool {
         self.leaders.get(&shard).is_some_and(|leader| leader != node)
     }
 
-    /// Returns the nodes with a replica of the shard, without `node`; before the first map all nodes.
+    /// Returns the shard's replicas other than `node`. Before the first map, considers all nodes.
     pub fn other_replicas(&self, shard: ShardId, node: &PeerAddr) -> Vec<PeerAddr> {
         let replicas = self.replicas.get(&shard).unwrap_or(&self.nodes);
         replicas.iter().filter(|replica| *replica != node).copied().collect()
     }
 
-    /// Notes that a node leads these shards, as it says itself.
+    /// Records that a node reports itself as the leader of these shards.
     pub fn note_leads(&mut self, node: &PeerAddr, shards: &[ShardId]) {
         self.leaders.extend(shards.iter().map(|shard| (*shard, *node)));
     }
 
-    /// Notes that a map of this epoch exists: an older map is of the past.
+    /// Records that this epoch exists, which makes older maps stale.
     pub fn announce(&mut self, epoch: u64) {
         self.announced = self.announced.max(epoch);
     }
 
-    /// Returns the newest epoch that was heard of.
+    /// Returns the newest known epoch.
     pub fn known_epoch(&self) -> u64 {
         self.epoch.max(self.announced)
     }
 
-    /// Returns the node to ask: the shard's leader if known, else the current node or the one whose turn
-    /// it is, of those with a replica.
+    /// Returns the node to try: the shard's leader if known, otherwise the current or next replica.
     pub fn node_for(&self, target: Target) -> PeerAddr {
         let leader = match target {
             Target::Leader(shard) => self.leaders.get(&shard).copied(),
@@ -123,9 +123,9 @@ impl RoutingTable {
         })
     }
 
-    /// Returns the next node for a request that any replica can answer, and adds it to
-    /// `tried`. Each node gets a turn before one gets a second, and those that failed lately come
-    /// last. The shared turn alone would not do: concurrent requests advance it too.
+    /// Returns the next node for a request that any replica can serve, and adds it to `tried`.
+    /// Every node is tried before any is retried, with recently failed nodes last. The shared
+    /// rotation is not enough, because concurrent requests also advance it.
     pub fn next_untried(&self, target: Target, tried: &mut Vec<PeerAddr>) -> PeerAddr {
         let replicas = target.shard().and_then(|shard| self.replicas.get(&shard));
         let nodes = replicas.filter(|replicas| !replicas.is_empty()).unwrap_or(&self.nodes);
@@ -149,17 +149,17 @@ impl RoutingTable {
         nodes
     }
 
-    /// Stays with a node that has answered.
+    /// Keeps using a node that responded.
     pub fn stay_with(&mut self, node: &PeerAddr) {
         self.current = self.present(*node);
     }
 
-    /// Returns a node with its address of the latest map.
+    /// Returns a node with its address from the latest map.
     fn present(&self, node: PeerAddr) -> PeerAddr {
         self.nodes.iter().find(|known| known.id == node.id).copied().unwrap_or(node)
     }
 
-    /// Passes the turn to the next node; `node` no longer counts as the shard's leader.
+    /// Rotates to the next node and stops treating `node` as the shard's leader.
     pub fn forget(&mut self, target: Target, node: &PeerAddr) {
         if let Some(shard) = target.shard()
             && self.leaders.get(&shard) == Some(node)
@@ -172,13 +172,13 @@ impl RoutingTable {
         }
     }
 
-    /// Notes that `node` did not answer.
+    /// Records that `node` did not respond.
     pub fn note_failure(&mut self, target: Target, node: &PeerAddr) {
         self.forget(target, node);
         self.failed.insert(*node, Instant::now());
     }
 
-    /// Notes that `node` has stopped in good order: others lead its shards already.
+    /// Records that `node` shut down gracefully, so its shards already have new leaders.
     pub fn note_left(&mut self, node: &PeerAddr) {
         self.leaders.retain(|_, leader| leader != node);
         if self.current == *node {
@@ -186,7 +186,8 @@ impl RoutingTable {
         }
     }
 
-    /// Takes in that `node` named `leader`. Returns true if the leader is news that can be asked at once.
+    /// Records a redirect from `node` to `leader`. Returns true if the leader is new and can be
+    /// tried immediately.
     pub fn note_leader(
         &mut self,
         target: Target,
@@ -196,7 +197,7 @@ impl RoutingTable {
         let leader = leader.map(|leader| self.present(leader));
         let leader = leader.filter(|leader| leader != node && !self.is_shunned(leader));
         match (target.shard(), leader) {
-            // The node named may be the one that failed just now: then it is no news.
+            // The redirect may point to the node that just failed.
             (Some(shard), Some(leader)) => self.leaders.insert(shard, leader) != Some(leader),
             _ => {
                 self.forget(target, node);
@@ -205,11 +206,11 @@ impl RoutingTable {
         }
     }
 
-    /// Takes in that a node has no replica of the shard: by its map of `epoch`, `replicas` have one.
-    /// Returns true if that map is newer than the one known.
+    /// Records the `replicas` at `epoch` reported by a node that does not host the shard. Returns
+    /// true if that map is newer than the cached one.
     ///
-    /// Between two nodes that name each other, the newer map counts. With equal maps a move is under way,
-    /// which takes a moment.
+    /// If two nodes redirect to each other, the newer map wins. Equal epochs mean that a move is in
+    /// progress.
     pub fn note_replicas(&mut self, shard: ShardId, epoch: u64, replicas: Vec<PeerAddr>) -> bool {
         let is_news = epoch > self.epoch && !replicas.is_empty();
         if epoch >= self.epoch && !replicas.is_empty() {
@@ -218,7 +219,7 @@ impl RoutingTable {
         is_news
     }
 
-    /// Takes in a node's view of the cluster, unless its map is older than the one known.
+    /// Adopts a node's view of the cluster, unless its map is older than the cached one.
     pub fn learn(&mut self, info: &ClusterInfo) {
         let nodes = info.placement.nodes.iter();
         let parsed = nodes.filter_map(|(id, node)| Some((*id, node.address.parse().ok()?)));
@@ -243,7 +244,7 @@ impl RoutingTable {
         }
     }
 
-    /// Makes another node the current one: the next that did not fail to answer, if one did not.
+    /// Switches to the next node, preferring one that has not failed.
     pub fn turn_to_another(&mut self) {
         let all = self.nodes.len();
         let mut next = (1..=all).map(|ahead| self.turn.wrapping_add(ahead));

@@ -1,15 +1,17 @@
-//! Leaving a leader that is silent as soon as another leads.
+//! Fast failover from an unresponsive leader to its successor.
 //!
-//! A killed leader closes no connection, so its clients would wait until the connection counts as lost. As soon as no
-//! packet has come from a leader for a while, its clients ask the other nodes who leads:
+//! A killed leader does not close its connections, so clients would wait for them to time out.
+//! Instead, once no packets have arrived for a while, clients poll the other nodes for a new
+//! leader:
 //!
 //! ```text
 //! request -> n1 .................. no packet                   -> n2
 //!                                    `- do you lead? n2 no, n3 no, n2 yes
 //! ```
 //!
-//! Promises that a leader which is merely slow is not doubted, and keeps its requests: it acknowledges packets. A node
-//! answers for itself alone, and only if a majority has followed it lately. One request of a link asks for all.
+//! Guarantees that a slow leader keeps its requests, since it still acknowledges packets. A node
+//! reports only its own leadership, and only if a quorum confirmed it recently. One request polls
+//! on behalf of the whole link.
 
 use std::time::Duration;
 
@@ -24,24 +26,24 @@ use tokio::time::{Instant, sleep};
 use super::routing::Target;
 use super::{Attempt, Link, silent};
 
-/// The time without a packet after which a leader is silent: less than the shortest election.
+/// Time without packets before a leader is suspected; less than the shortest election.
 const SILENT_AFTER: Duration = Duration::from_millis(500);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < SILENT_AFTER.as_millis());
-/// Round trips that are added to [`SILENT_AFTER`]. A packet of a leader that is far away or overloaded comes late. Clients
-/// that doubt such a leader connect to all other nodes, and their handshakes overload those too. From a round
-/// trip of 125 ms on, the loss of the connection tells of a dead leader sooner.
+/// Round trips added to [`SILENT_AFTER`]. Packets from a distant or overloaded leader arrive late.
+/// Clients that suspect it connect to all other nodes, and the handshakes overload those too. At
+/// round-trip times of 125 ms or more, the connection timeout detects a dead leader first.
 const SILENT_ROUND_TRIPS: u32 = 8;
-/// The pause between two looks for packets, and the first between two rounds of questions, which doubles up to
+/// The interval between packet checks, and the initial leader polling interval, which doubles up to
 /// [`ASK_PAUSE_MAX`].
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const ASK_PAUSE_MAX: Duration = Duration::from_millis(200);
-/// The time after which a request looks for packets: nearly all requests have their answer by then.
+/// Delay before a request starts checking for packets. Nearly all requests complete sooner.
 const LOOK_AFTER: Duration = Duration::from_millis(250);
-/// The time that a node may take to say who leads.
+/// Timeout for a leader lookup.
 const ANSWER_WAIT: Duration = Duration::from_millis(250);
 
 impl Link {
-    /// Asks the leader of `shard` once, until another node leads the shard.
+    /// Sends one attempt to the leader of `shard`, abandoning it if the leader changes.
     pub(super) async fn attempt_while_it_leads(
         &self,
         shard: ShardId,
@@ -59,7 +61,7 @@ impl Link {
         }
     }
 
-    /// Returns once another node than `leader` leads `shard`.
+    /// Returns once a node other than `leader` leads `shard`.
     async fn succeeded(&self, shard: ShardId, leader: &PeerAddr) {
         let begun = Instant::now();
         sleep(LOOK_AFTER).await;
@@ -67,7 +69,8 @@ impl Link {
         Box::pin(self.look_for_successor(shard, leader, begun)).await;
     }
 
-    /// Does as [`Self::succeeded`], without a first pause. `heard` is the last time at which the leader counted as alive.
+    /// Like [`Self::succeeded`], without the initial delay. `heard` is when the leader was last
+    /// known to be alive.
     async fn look_for_successor(&self, shard: ShardId, leader: &PeerAddr, mut heard: Instant) {
         let packets = || self.transport.packets_from(leader, Purpose::Client);
         let (mut before, mut backoff) = (packets(), Backoff::new(LOOK_EVERY, ASK_PAUSE_MAX));
@@ -85,7 +88,7 @@ impl Link {
                 && let Ok(_asks_for_all) = self.asks_who_leads.try_lock()
             {
                 self.ask_who_leads(shard, leader).await;
-                // Clients of a leader that was killed begin at the same moment.
+                // Add jitter, because all clients of a killed leader start polling together.
                 pause = backoff.pause().mul_f64(rand::random_range(0.5..1.5));
             }
             if is_succeeded() {
@@ -95,7 +98,7 @@ impl Link {
         }
     }
 
-    /// Asks the other replicas of a shard, and notes every shard that one of them leads.
+    /// Queries a shard's other replicas and records every shard that they lead.
     async fn ask_who_leads(&self, shard: ShardId, leader: &PeerAddr) {
         let others = self.table().other_replicas(shard, leader);
         let ask = async |node: &PeerAddr| {
@@ -136,7 +139,7 @@ mod tests {
     const ELECTED_AFTER: Duration = Duration::from_millis(800);
     const ANSWERS_AFTER: Duration = Duration::from_secs(3);
 
-    /// Two nodes: the first leads and takes long or for ever, the second leads after a while.
+    /// Two nodes: the first is a slow or dead leader, and the second takes over after a while.
     struct TwoNodes {
         nodes: [PeerAddr; 2],
         begun: Instant,
@@ -198,7 +201,8 @@ mod tests {
         }
     }
 
-    /// Asks the first node as the leader; returns the time, the questions to the second, and `repeated`.
+    /// Sends a request to the first node. Returns the elapsed time, the number of polls of the
+    /// second, and `repeated`.
     async fn ask(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
         let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
         let delivery = link.ask_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
@@ -229,7 +233,7 @@ mod tests {
         assert!(delivery.repeated);
     }
 
-    /// Before, a client waited for the end of the connection, or of its attempt.
+    /// The client must not wait for the connection or the attempt to time out.
     #[tokio::test(start_paused = true)]
     async fn client_leaves_a_dead_leader_once_another_leads() {
         let (time, asked, repeated) = ask(true, Duration::ZERO).await;
@@ -237,7 +241,7 @@ mod tests {
         assert!(asked > 1 && repeated, "asked {asked} times");
     }
 
-    /// Before, a long round trip made the leader count as silent.
+    /// A long round trip must not make the leader look unresponsive.
     #[tokio::test(start_paused = true)]
     async fn client_stays_with_a_slow_leader_that_lives() {
         for round_trip in [Duration::ZERO, Duration::from_millis(300)] {

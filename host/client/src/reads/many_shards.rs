@@ -1,4 +1,4 @@
-//! Reads of keys on several shards, all as they were at one moment.
+//! Atomic reads of keys on multiple shards.
 //!
 //! ```text
 //! s1   read a: r7  |            a as at r7?  yes
@@ -6,9 +6,9 @@
 //!                   ^ at this moment a and b were as read
 //! ```
 //!
-//! Promises the keys of one moment, between the request and its answer: each shard is asked a second time,
-//! after the answers of all, and no key was written in between. Keys that are written all the time are
-//! read by a transaction, which locks them. Leaves out reads of one shard (`reads.rs`).
+//! Guarantees a snapshot from some point between the request and the response: after all shards
+//! respond, each confirms that its keys are unchanged. Heavily written keys are read by a
+//! transaction that locks them. Out of scope: single-shard reads (`reads.rs`).
 
 use std::collections::BTreeMap;
 
@@ -24,15 +24,15 @@ use crate::client::Client;
 use crate::error::*;
 use crate::reads::Records;
 
-/// Times that the keys are read without a lock. Two reads take about 2 ms: keys with 300 writes a second
-/// stay unchanged that long every second time.
+/// Number of lock-free attempts. Two reads take about 2 ms, so at 300 writes per second half of the
+/// attempts succeed.
 const LOOKS_MAX: u32 = 4;
 
 /// The records of keys; `None` for an absent key.
 type RecordsByKey = BTreeMap<Key, Option<Record>>;
 
 impl Client {
-    /// Reads keys of several shards as they were at one moment.
+    /// Atomically reads keys from multiple shards.
     pub(super) async fn read_many_shards(&self, keys: Vec<Key>) -> Result<Records, RequestError> {
         let mut parts: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
         for key in &keys {
@@ -61,7 +61,7 @@ impl Client {
         let second = parts.iter().zip(&first).map(|((shard, keys), read)| {
             let expected = |record: &Option<Record>| match record {
                 Some(record) => Expectation::from(record),
-                // Absent again is not enough: the key may have come and gone.
+                // Still being absent is not enough: the key may have been created and deleted.
                 None => Expectation::UnchangedSince(read.revision),
             };
             let records = keys.iter().zip(&read.records);
@@ -75,7 +75,7 @@ impl Client {
         Ok(is_same.then(|| (revision, records.collect())))
     }
 
-    /// Reads keys by a transaction across shards.
+    /// Reads keys with a cross-shard transaction.
     async fn read_locked(&self, keys: Vec<Key>) -> Result<Records, RequestError> {
         let then = keys.into_iter().map(Operation::Get).collect();
         let got = match self.write(Transact { then, ..Transact::default() }).await {

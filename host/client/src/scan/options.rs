@@ -1,25 +1,24 @@
-//! The options of a scan, and the memory that it takes.
+//! Scan options and memory limits.
 
 use aspen_core::protocol::{At, Consistency};
 
-/// Bytes of keys and values that a scan holds for all shards together, as long as two entries of each
-/// shard fit.
+/// Bytes of keys and values that a scan buffers in total, provided two entries per shard fit.
 pub const SCAN_BUFFER_BYTES: usize = 16 << 20;
 
-/// The options of a scan. The default is forward, whole, linearizable page by page.
+/// Scan options. The default is a forward, unlimited scan in which each page is linearizable.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScanOptions {
     /// Scan from the last key to the first.
     pub reverse: bool,
-    /// Leave values out.
+    /// Omit values.
     pub keys_only: bool,
-    /// Entries wanted, all if 0.
+    /// Maximum number of entries; 0 means no limit.
     pub limit: usize,
-    /// The greatest age of the answer.
+    /// The maximum staleness of the results.
     pub consistency: Consistency,
-    /// The whole scan is of one moment, on all shards. Linearizable, so it cannot be stale too.
-    pub one_moment: bool,
-    /// Read the keys as they were at a moment: `one_moment` is meant, and nothing waits for such a scan. A revision is
-    /// of one shard, so the range must lie on one.
+    /// Read one snapshot across all shards. This is linearizable, so it excludes stale reads.
+    pub snapshot: bool,
+    /// Read as of a past point in time. Implies `snapshot`, but blocks nothing. Revisions are per
+    /// shard, so a revision requires a single-shard range.
     pub at: Option<At>,
 }

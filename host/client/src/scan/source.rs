@@ -1,7 +1,7 @@
-//! One shard of a scan: the page that is read, and the next one, which is fetched meanwhile.
+//! One shard of a scan: the current page and the prefetched next page.
 //!
-//! Promises the shard's entries in order, each once, and no more than two pages in memory. Leaves out
-//! the order among shards (`scan.rs`).
+//! Guarantees that each entry is returned once, in order, with at most two pages in memory. Out of
+//! scope: merging shards (`scan.rs`).
 
 use std::vec;
 
@@ -17,12 +17,12 @@ use crate::error::*;
 use crate::scan::options::{SCAN_BUFFER_BYTES, ScanOptions};
 use crate::scan::view::Holder;
 
-/// The amount that is fetched of a shard at once, and if it is fetched ahead.
+/// The page size for one shard, and whether to prefetch.
 #[derive(Clone, Copy)]
 pub struct PageSize {
     entries: usize,
     bytes: usize,
-    /// The next page is fetched while one is read.
+    /// Prefetch the next page while the current one is being read.
     reads_ahead: bool,
 }
 
@@ -33,7 +33,7 @@ pub struct Source {
     holder: Option<Holder>,
     options: ScanOptions,
     size: PageSize,
-    /// The part of the range that no page has covered yet; `None` if all came.
+    /// The part of the range still to be fetched, if any.
     rest: Option<KeyRange>,
     ready: vec::IntoIter<Item>,
     has_head: bool,
@@ -41,7 +41,7 @@ pub struct Source {
     revision: Option<Revision>,
 }
 
-/// A page under way.
+/// An in-flight page request.
 struct Fetch(JoinHandle<Result<(Page, Option<Holder>), RequestError>>);
 
 impl Drop for Fetch {
@@ -51,8 +51,8 @@ impl Drop for Fetch {
 }
 
 impl PageSize {
-    /// Returns the size for a number of shards. A scan that wants a single page, and does not read ahead,
-    /// fetches about its share of that page from each shard.
+    /// Returns the page size for this shard count. A single-page scan without prefetching requests
+    /// a roughly equal share from each shard.
     pub fn new(shards: usize, wanted: usize, reads_ahead: bool) -> PageSize {
         let shards = shards.max(1);
         let bytes = SCAN_PAGE_BYTES.min(SCAN_BUFFER_BYTES / (2 * shards));
@@ -65,7 +65,7 @@ impl PageSize {
 }
 
 impl Source {
-    /// Makes the source of the keys of `range` on `shard`.
+    /// Creates a source for `range` on `shard`.
     pub fn new(
         shard: ShardId,
         holder: Option<Holder>,
@@ -86,12 +86,12 @@ impl Source {
         }
     }
 
-    /// Returns true if the entry that was taken last is not given yet.
+    /// Returns true if the last entry taken has not been returned to the caller yet.
     pub fn has_head(&self) -> bool {
         self.has_head
     }
 
-    /// Returns true if no entry is left, neither here nor on the shard.
+    /// Returns true if no entries remain in the buffer or on the shard.
     pub fn is_through(&self) -> bool {
         self.rest.is_none() && self.ready.len() == 0
     }
@@ -101,26 +101,26 @@ impl Source {
         self.shard
     }
 
-    /// Returns the revision of the page that came last.
+    /// Returns the revision of the latest page.
     pub fn revision(&self) -> Option<Revision> {
         self.revision
     }
 
-    /// Takes the next entry, if it is here.
+    /// Takes the next buffered entry, if any.
     pub fn next(&mut self) -> Option<Item> {
         let next = self.ready.next();
         self.has_head = next.is_some();
         next
     }
 
-    /// Starts to fetch up to `wanted` entries if none is here.
+    /// Starts fetching up to `wanted` entries if the buffer is empty.
     pub fn fetch_if_due(&mut self, client: &Client, wanted: usize) {
         if !self.has_head && self.ready.len() == 0 {
             self.fetch(client, wanted);
         }
     }
 
-    /// Waits until an entry is here; returns false if none is left.
+    /// Waits for an entry; returns false if none remain.
     pub async fn arrives(&mut self, client: &Client, wanted: usize) -> Result<bool, RequestError> {
         if self.ready.len() > 0 {
             return Ok(true);
@@ -144,7 +144,7 @@ impl Source {
         Ok(self.ready.len() > 0)
     }
 
-    /// Starts to fetch the next page, if one exists and is not under way.
+    /// Starts fetching the next page, if there is one and no fetch is in flight.
     fn fetch(&mut self, client: &Client, wanted: usize) {
         let Some(range) = self.rest.clone().filter(|_| self.fetch.is_none()) else { return };
         let ScanOptions { reverse, keys_only, consistency, at, .. } = self.options;
@@ -166,9 +166,9 @@ impl Source {
                 return Ok((page, None));
             };
             match (holder.page(&client, scan.clone()).await, at) {
-                // The past is the same on another node.
+                // Another node can serve the same historical view.
                 (Err(RequestError::ViewLost { shard }), Some(at)) => {
-                    let holder = Holder::of_past(&client, shard, &scan.range, at).await?;
+                    let holder = Holder::of_history(&client, shard, &scan.range, at).await?;
                     Ok((holder.page(&client, scan).await?, Some(holder)))
                 }
                 (page, _) => Ok((page?, Some(holder))),

@@ -1,7 +1,7 @@
 //! A view for a consistent scan: opened once, held by the nodes that pinned it, closed at the end.
 //!
-//! Promises that dropping a view, or closing it, lets the nodes know. If that message is lost, they
-//! find out by the clock. Leaves out the reason why a view is of one moment (`aspen-node`).
+//! Guarantees that dropping or closing a view notifies the nodes. If that message is lost, the view
+//! times out. Out of scope: how views are made consistent (`aspen-node`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::error::*;
 
-/// Pause before a node that does not answer is asked once more: a connection may have broken.
+/// Delay before retrying an unresponsive node, whose connection may have broken.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A view of all shards of a scan.
@@ -38,7 +38,7 @@ pub struct Holder {
 }
 
 impl OpenView {
-    /// Opens a view for reading `range`, which lies on `shards`.
+    /// Opens a view of `range`, which spans `shards`.
     pub async fn open(
         client: &Client,
         range: &KeyRange,
@@ -49,8 +49,8 @@ impl OpenView {
         Self::new(client, shards, ask(client, shard, request).await?)
     }
 
-    /// Opens a view of the keys of `range`, which lies on `shards`, as they were at a moment.
-    pub async fn open_past(
+    /// Opens a historical view of `range`, which spans `shards`.
+    pub async fn open_historical(
         client: &Client,
         range: &KeyRange,
         shards: &[ShardId],
@@ -58,7 +58,7 @@ impl OpenView {
     ) -> Result<OpenView, RequestError> {
         ensure!(shards.len() == 1 || matches!(at, At::Time(_)), RevisionOfManySnafu);
         let open = async |shard: &ShardId| -> Result<_, RequestError> {
-            Ok((*shard, Holder::of_past(client, *shard, range, at).await?))
+            Ok((*shard, Holder::of_history(client, *shard, range, at).await?))
         };
         let holders = try_join_all(shards.iter().map(open)).await?;
         Self::new(client, shards, holders.into_iter().collect())
@@ -74,10 +74,10 @@ impl OpenView {
         let (in_use, over) = oneshot::channel::<()>();
         let client = client.clone();
         let closed = tokio::spawn(async move {
-            // Nothing is ever sent: the end of the sender is the signal.
+            // Nothing is ever sent: dropping the sender is the signal.
             let _: Result<(), _> = over.await;
             for Holder { view, node } in views {
-                // A node that does not hear this closes the view when it was idle for long.
+                // A node that misses this closes the view after an idle timeout.
                 let _: Result<Response, _> =
                     client.link().ask_node(&node, &Request::CloseView { view }).await;
             }
@@ -92,7 +92,7 @@ impl OpenView {
         self.holders[&shard]
     }
 
-    /// Closes the view, and returns when the nodes know.
+    /// Closes the view and waits until the nodes are notified.
     pub async fn close(self) {
         drop(self.in_use);
         // The task fails only when the runtime ends.
@@ -118,14 +118,14 @@ async fn ask(
 }
 
 impl Holder {
-    /// Opens a view of the keys of `range` on one shard, as they were at a moment.
-    pub async fn of_past(
+    /// Opens a historical view of `range` on one shard.
+    pub async fn of_history(
         client: &Client,
         shard: ShardId,
         range: &KeyRange,
         at: At,
     ) -> Result<Holder, RequestError> {
-        let request = Request::OpenPast { shard, range: range.clone(), at };
+        let request = Request::OpenHistorical { shard, range: range.clone(), at };
         ask(client, shard, request).await?.remove(&shard).context(ProtocolSnafu)
     }
 

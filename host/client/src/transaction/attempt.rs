@@ -1,7 +1,7 @@
-//! One attempt of a closure: reads that see one view of each shard, and writes that wait for the commit.
+//! One attempt of a transaction closure: per-shard consistent reads and buffered writes.
 //!
-//! Promises that a read is answered only if all earlier reads on its shard still hold. Leaves out the
-//! next attempt (`closure.rs`).
+//! Guarantees that a read succeeds only if all earlier reads on its shard are still valid. Out of
+//! scope: retries (`closure.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,7 +21,7 @@ use crate::client::Client;
 use crate::error::*;
 use crate::transaction::read_write_set::{PresentRecords, ReadWriteSet};
 
-/// One attempt of a closure. Clones are the same transaction.
+/// One attempt of a transaction closure. Clones refer to the same transaction.
 #[derive(Clone)]
 pub struct Transaction {
     client: Client,
@@ -29,7 +29,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Begins an attempt with the records that the last conflict brought.
+    /// Starts an attempt with the records returned by the last conflict.
     pub(super) fn new(client: Client, present: PresentRecords) -> Self {
         let state = ReadWriteSet { present, ..ReadWriteSet::default() };
         Self { client, state: Arc::new(Mutex::new(state)) }
@@ -65,13 +65,12 @@ impl Transaction {
         Ok(record.map(|record| record.value))
     }
 
-    /// Returns the keys of a range in order, with their values, as the transaction sees them: at most
-    /// `limit`, all if 0.
+    /// Returns up to `limit` keys and values (all if 0) in order, as the transaction sees them.
     ///
-    /// The commit also checks that no other key appeared in the range, up to the last key returned if the
-    /// limit ended the scan: a transaction that takes the first of a queue does not conflict with those
-    /// that append. A range that no `{tag}` keeps on one shard is read on all shards, and then all of
-    /// them, up to [`TXN_SHARDS_MAX`], take part in the commit.
+    /// The commit also checks that no key was inserted into the range. If the scan hit its limit,
+    /// the check stops at the last key returned, so taking the head of a queue does not conflict
+    /// with appends. A range without a `{tag}` is read on all shards, and all of them, up to
+    /// [`TXN_SHARDS_MAX`], participate in the commit.
     pub async fn scan(
         &self,
         range: impl Into<KeyRange>,
@@ -83,12 +82,12 @@ impl Transaction {
         let limit = if limit == 0 { usize::MAX } else { limit };
         let mut found = BTreeMap::new();
         loop {
-            // Each own delete may take one entry away.
+            // Each buffered delete may hide one entry.
             let deletes = self.locked().writes.len();
             let wanted = (limit - found.len()).saturating_add(deletes);
             let pages = shards.iter().map(|shard| self.page(*shard, range.clone(), wanted));
             let pages = try_join_all(pages).await?;
-            // All entries are known up to the end of the shortest page. Entries beyond are read again.
+            // Results are complete up to the end of the shortest page. Later entries are reread.
             let lasts = pages.iter().filter(|page| page.more).filter_map(|page| page.items.last());
             let rest = lasts.map(|last| &last.key).min().map(|last| range.beyond(last, false));
             let end = rest.as_ref().map(|rest: &KeyRange| rest.start.clone());
@@ -102,7 +101,7 @@ impl Transaction {
         }
     }
 
-    /// Returns the shards with keys of a range; an error if they are too many for a transaction.
+    /// Returns the shards that a range spans, or an error if there are too many for a transaction.
     fn shards_of(&self, range: &KeyRange) -> Result<Vec<ShardId>, TransactionError> {
         let router = self.client.router();
         let shards: Vec<ShardId> = match router.range_shard(range) {
@@ -114,8 +113,7 @@ impl Transaction {
         Ok(shards)
     }
 
-    /// Reads the next entries of a range on one shard, up to `limit`, if all that was read there still
-    /// holds.
+    /// Reads up to `limit` more entries from one shard, if all earlier reads there are still valid.
     async fn page(
         &self,
         shard: ShardId,
@@ -145,13 +143,12 @@ impl Transaction {
         Ok(page)
     }
 
-    /// Creates or replaces a key when the transaction commits. The commit reports a key or value outside
-    /// its limits.
+    /// Creates or replaces a key at commit time. Size limit errors are reported by the commit.
     pub fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.set_expiring(key, value, Expiry::Never);
     }
 
-    /// Does as [`Self::set`], for a time or as long as a lease.
+    /// Like [`Self::set`], with a TTL or a lease.
     pub fn set_expiring(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expiry: Expiry) {
         let value = Value::new(Bytes::copy_from_slice(value.as_ref())).map_err(BuildError::from);
         self.write(key, |key| Ok(WriteOp::Set { key, value: value?, expiry }));
@@ -162,7 +159,7 @@ impl Transaction {
         self.write(key, |key| Ok(WriteOp::Delete { key }));
     }
 
-    /// Gives up: the closure returns this error, and nothing is written.
+    /// Creates an error that the closure can return to abort without writing.
     pub fn give_up(&self, reason: impl Into<String>) -> TransactionError {
         TransactionError::GaveUp { reason: reason.into() }
     }
@@ -180,8 +177,8 @@ impl Transaction {
         }
     }
 
-    /// Notes the present records when an earlier read does not hold any more, and returns the error that
-    /// the closure passes on.
+    /// Saves the current records after a read is invalidated, and returns the error for the closure
+    /// to propagate.
     fn reject(&self, outcome: Outcome) -> TransactionError {
         let mut set = self.locked();
         match set.now(outcome) {
@@ -191,12 +188,12 @@ impl Transaction {
         TransactionError::Changed
     }
 
-    /// Takes the present records if an earlier read did not hold any more.
+    /// Takes the current records if an earlier read was invalidated.
     pub(super) fn take_changed(&self) -> Option<PresentRecords> {
         self.locked().changed.take()
     }
 
-    /// Commits the writes of the closure; the inner `Err` has the present records after a conflict.
+    /// Commits the closure's writes. On conflict, the inner `Err` holds the current records.
     pub(super) async fn commit(
         &self,
     ) -> Result<Result<Revision, PresentRecords>, TransactionError> {
@@ -207,8 +204,8 @@ impl Transaction {
             }
             let then = set.writes.values().cloned().map(Into::into).collect::<Vec<_>>();
             let reads = set.read_set(|_| true, self.client.router());
-            // On one shard every read was answered only if those before still held: together they
-            // are one view. A record that came with a conflict counts only once it is checked.
+            // On a single shard, each read validated the earlier ones, so together they form a
+            // consistent view. Records returned by a conflict still need validation.
             let is_view = set.shards.len() < 2 && set.present.is_empty();
             if then.is_empty() && (is_view || reads.is_empty()) {
                 return Ok(Ok(set.revision));

@@ -1,7 +1,7 @@
-//! A transaction in one chain: expectations, writes, commit.
+//! The transaction builder: expectations, writes, commit.
 //!
-//! Promises exactly one commit, or a conflict that names every expectation that failed. Leaves out
-//! repeats after a conflict (`closure.rs`).
+//! Guarantees exactly one commit, or a conflict that lists every failed expectation. Out of scope:
+//! retrying conflicts (`closure.rs`).
 
 use aspen_core::ids::Revision;
 use aspen_core::key::KeyRange;
@@ -20,25 +20,27 @@ pub enum TransactionOutcome {
     Conflict {
         /// The shard's revision.
         revision: Revision,
-        /// Every expectation that failed, with the present record: a retry needs no read.
+        /// Each failed expectation with the current record, so a retry needs no reads.
         keys: Vec<ConflictError>,
     },
 }
 
-/// [`TransactionBuilder`], of a client: ends with [`Self::commit`].
+/// A [`TransactionBuilder`] bound to a client. Finish it with [`Self::commit`].
 pub struct ClientTransaction {
     client: Client,
     builder: TransactionBuilder,
 }
 
 impl Client {
-    /// Begins a transaction in one chain: expectations, writes, [`ClientTransaction::commit`].
+    /// Starts building a transaction. Add expectations and writes, then call
+    /// [`ClientTransaction::commit`].
     ///
     /// ```no_run
     /// # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::WriteError> {
     /// use aspen_client::TransactionOutcome;
     /// let seen = client.get("stock/42").await?;
-    /// let done = client.transaction().read("stock/42", &seen).write("stock/42", "6").commit().await?;
+    /// let txn = client.transaction().read("stock/42", &seen).write("stock/42", "6");
+    /// let done = txn.commit().await?;
     /// match done {
     ///     TransactionOutcome::Committed(committed) => println!("at {}", committed.revision),
     ///     TransactionOutcome::Conflict { keys, .. } => println!("changed: {}", keys[0]),
@@ -90,7 +92,7 @@ impl ClientTransaction {
         Self { builder: add(self.builder), ..self }
     }
 
-    /// Commits the transaction, exactly once for any number of lost replies.
+    /// Commits the transaction exactly once, even if replies are lost.
     pub async fn commit(self) -> Result<TransactionOutcome, WriteError> {
         let command = self.builder.build().map_err(Invalid::from)?;
         let transact = Transact { return_values: true, ..command.into() };

@@ -1,7 +1,7 @@
 //! A transaction as a closure: run until it commits without a conflict.
 //!
-//! Promises one commit, and pauses with jitter between attempts, so that clients which fight for one key
-//! get through. Leaves out a single attempt (`attempt.rs`).
+//! Guarantees a single commit, and backs off with jitter so that clients contending for a key make
+//! progress. Out of scope: individual attempts (`attempt.rs`).
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -16,11 +16,11 @@ use crate::error::*;
 use crate::transaction::attempt::Transaction;
 use crate::transaction::read_write_set::PresentRecords;
 
-/// Attempts of a closure: with 64 clients on one key, and jitter, the unluckiest need about 30.
+/// Maximum attempts. With 64 clients on one key and jitter, the worst case is about 30.
 const ATTEMPTS_MAX: u32 = 200;
 
-/// Longest pause before the second attempt; doubles with each attempt, up to [`PAUSE_MAX`]. The client
-/// waits a random part of it ("full jitter": Brooker, "Exponential Backoff and Jitter", 2015).
+/// Initial backoff limit; doubles with each attempt, up to [`PAUSE_MAX`]. The client waits a random
+/// fraction of it ("full jitter": Brooker, "Exponential Backoff and Jitter", 2015).
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// See [`PAUSE_MIN`].
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -30,20 +30,22 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub struct TransactionReply<T> {
     /// The value that the closure returned.
     pub value: T,
-    /// The revision of the commit; of a transaction that only read, a revision at which all reads hold.
+    /// The commit revision or, for a read-only transaction, a revision at which all reads are
+    /// valid.
     pub revision: Revision,
-    /// Times that the closure was run.
+    /// The number of times the closure ran.
     pub attempts: u32,
 }
 
 impl Client {
     /// Runs `work` until it commits without a conflict.
     ///
-    /// `work` may run several times. It should only read and write through its [`Transaction`], and pass
-    /// errors on.
+    /// `work` may run several times. It should read and write only through its [`Transaction`], and
+    /// propagate errors.
     ///
     /// ```no_run
-    /// # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::TransactionError> {
+    /// # async fn example(client: aspen_client::Client)
+    /// # -> Result<(), aspen_client::TransactionError> {
     /// let done = client.transact(|t| async move {
     ///     let count = t.get("count").await?.map_or(0, |value| value.as_bytes()[0]);
     ///     t.set("count", [count + 1]);
@@ -67,25 +69,24 @@ impl Client {
         }
     }
 
-    /// Returns the attempts at a transaction that the caller drives: for the clients of other languages, whose functions
-    /// are no closures here.
+    /// Returns a caller-driven retry loop, for language bindings that cannot pass a Rust closure.
     pub fn attempts(&self) -> Attempts {
         let backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         Attempts { client: self.clone(), known: BTreeMap::new(), backoff, begun: 0 }
     }
 }
 
-/// The attempts at a transaction: [`Client::attempts`].
+/// A transaction's retry state; see [`Client::attempts`].
 pub struct Attempts {
     client: Client,
-    /// The records that the last conflict brought.
+    /// The records returned by the last conflict.
     known: PresentRecords,
     backoff: Backoff,
     begun: u32,
 }
 
 impl Attempts {
-    /// Begins the next attempt; waits a while if one has met a conflict.
+    /// Starts the next attempt, backing off first after a conflict.
     pub async fn begin(&mut self) -> Result<Transaction, TransactionError> {
         if self.begun > 0 {
             let pause = self.backoff.pause();
@@ -96,8 +97,8 @@ impl Attempts {
         Ok(Transaction::new(self.client.clone(), std::mem::take(&mut self.known)))
     }
 
-    /// Ends an attempt with the result of its work. `None`: the records that it read have changed, whatever the result
-    /// was: begin another one.
+    /// Finishes an attempt with the result of its work. `None` means that its reads were
+    /// invalidated and the caller should retry, whatever the result was.
     pub async fn end<T>(
         &mut self,
         transaction: &Transaction,

@@ -1,13 +1,13 @@
-//! [`RangeReads`]: the ranges that a transaction has read on each shard, as few as possible.
+//! [`RangeReads`]: the ranges that a transaction has read on each shard, merged where possible.
 //!
 //! ```text
-//! scan a..c at r5                            a..c since r5
-//! scan c..f at r8, while a..c is as at r5    a..c since r8, c..f since r8: one range, a..f since r8
+//! scan a..c at r5                    a..c since r5
+//! scan c..f at r8, a..c unchanged    a..c since r8, c..f since r8: merged to a..f since r8
 //! ```
 //!
-//! Promises that equal, contained, overlapping and adjacent ranges are one read of the commit, if the earlier
-//! one was found unchanged when the later one was read. Ranges that were read at the same time, neither
-//! with a look at the other, stay apart. Leaves out asking the shards (`attempt.rs`).
+//! Guarantees that equal, nested, overlapping and adjacent ranges are merged into one read if the
+//! earlier one was validated when the later one was read. Ranges read concurrently are kept
+//! separate. Out of scope: sending requests (`attempt.rs`).
 
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
@@ -26,19 +26,19 @@ pub struct RangeRead {
 }
 
 impl RangeReads {
-    /// Returns the ranges of a shard, to be checked when the shard is asked again.
+    /// Returns a shard's ranges, to be validated by the next request to it.
     pub fn on(&self, shard: ShardId) -> Vec<RangeRead> {
         self.0.iter().filter(|read| read.shard == shard).cloned().collect()
     }
 
-    /// Notes that the ranges `held` did not change up to a revision of their shard.
+    /// Records that the ranges in `held` were unchanged as of `revision`.
     pub fn hold_until(&mut self, held: &[RangeRead], revision: Revision) {
         for read in self.0.iter_mut().filter(|read| held.contains(read)) {
             read.since = read.since.max(revision);
         }
     }
 
-    /// Adds a range, and joins it with those that hold since the same revision.
+    /// Adds a range, merging it with those validated at the same revision.
     pub fn add(&mut self, read: RangeRead) {
         if read.range.is_empty() {
             return;
@@ -59,7 +59,7 @@ impl RangeReads {
         });
     }
 
-    /// Returns the reads of the shards wanted, as a transaction states them.
+    /// Returns the read set for the selected shards.
     pub fn reads(&self, is_wanted: impl Fn(ShardId) -> bool) -> impl Iterator<Item = Read> {
         self.0.iter().filter(move |read| is_wanted(read.shard)).map(|read| Read::Range {
             range: read.range.clone(),
@@ -73,7 +73,7 @@ impl RangeReads {
 mod tests {
     use super::*;
 
-    /// Reads ranges one after the other, each with a look at the earlier ones if `looks`.
+    /// Reads ranges in sequence. If `looks` is set, each read validates the earlier ones.
     fn check(looks: bool, ranges: &[KeyRange], want: &[(KeyRange, u64)]) {
         let (shard, mut reads) = (ShardId::new(1), RangeReads::default());
         for (range, revision) in ranges.iter().zip(5..) {

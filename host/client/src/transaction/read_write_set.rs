@@ -1,11 +1,11 @@
-//! The reads and writes of one attempt of a closure, and the records that the last conflict brought.
+//! The read and write sets of one attempt, and the records returned by the last conflict.
 //!
-//! Promises that a record which came with a conflict counts as read only if the closure asks for it.
-//! Leaves out asking the shards (`attempt.rs`).
+//! Guarantees that a record returned by a conflict joins the read set only if the closure reads it.
+//! Out of scope: sending requests (`attempt.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
@@ -17,7 +17,7 @@ use aspen_core::view::Record;
 use crate::error::*;
 use crate::transaction::range_reads::{RangeRead, RangeReads};
 
-/// Records that are true at one revision; `None` for an absent key.
+/// Records as of one revision; `None` for an absent key.
 pub type PresentRecords = BTreeMap<Key, Option<Record>>;
 
 /// The reads and writes of one attempt.
@@ -27,27 +27,26 @@ pub struct ReadWriteSet {
     pub reads: PresentRecords,
     pub ranges: RangeReads,
     pub writes: BTreeMap<Key, WriteOp>,
-    /// The records that the last conflict brought.
+    /// The records returned by the last conflict.
     pub present: PresentRecords,
-    /// The revision at which everything read is true.
+    /// The revision at which all reads are valid.
     pub revision: Revision,
     /// The first error of a write, which `set` and `delete` do not report themselves.
     pub error: Option<TransactionError>,
-    /// Set when an earlier read does not hold any more: the records that are true now.
+    /// The current records, set when an earlier read is invalidated.
     pub changed: Option<PresentRecords>,
 }
 
 impl ReadWriteSet {
-    /// Notes that everything read is true at this revision, with the ranges `held` that the shard has
-    /// checked. The other records of the last conflict were not asked about, so they may be older than
-    /// that: they are forgotten.
+    /// Records that all reads, including the ranges in `held`, are valid at this revision. Discards
+    /// the other records from the last conflict, which were not validated and may be stale.
     pub fn moved_to(&mut self, revision: Revision, held: &[RangeRead]) {
         self.revision = revision;
         self.ranges.hold_until(held, revision);
         self.present.clear();
     }
 
-    /// Returns a record that is known without asking; the record counts as read.
+    /// Returns a cached record and adds it to the read set.
     pub fn recall(&mut self, key: &Key) -> Option<Option<Record>> {
         if let Some(record) = self.reads.get(key) {
             return Some(record.clone());
@@ -57,22 +56,22 @@ impl ReadWriteSet {
         Some(record)
     }
 
-    /// Returns the reads on the shards wanted.
+    /// Returns the reads on the selected shards.
     pub fn read_set(&self, is_wanted: impl Fn(ShardId) -> bool, router: &ShardRouter) -> Vec<Read> {
         let keys = self.reads.iter().filter(|(key, _)| is_wanted(router.shard(key.as_bytes())));
         let keys = keys.map(|(key, record)| Read::key(key.clone(), record));
         keys.chain(self.ranges.reads(&is_wanted)).collect()
     }
 
-    /// Returns the value that the transaction itself wrote to a key: `Some(None)` if it deletes the key,
-    /// `None` if it does not write the key.
+    /// Returns the transaction's own write to a key: `Some(None)` for a delete, or `None` if it has
+    /// not written the key.
     pub fn written(&self, key: &Key) -> Option<Option<Value>> {
         self.writes.get(key).map(value_of)
     }
 
-    /// Adds the entries of `range` to `found`, with the transaction's own writes over them, up to
-    /// `limit` entries in all. Counts the range as read on the shards of `pages`: the whole range, or
-    /// up to the last entry wanted.
+    /// Adds the entries of `range` to `found`, overlaid with the transaction's writes, up to
+    /// `limit` in total. Records the range as read on the shards of `pages`, stopping at the last
+    /// entry if the limit is reached.
     pub fn take_pages(
         &mut self,
         range: &KeyRange,
@@ -97,7 +96,7 @@ impl ReadWriteSet {
         }
         let last = found.keys().nth(limit - 1).cloned();
         let mut read = last.as_ref().map_or(range.clone(), |last| range.up_to(last, false));
-        if is_planted(Defect::ShortScan)
+        if is_injected(Bug::ShortScan)
             && let Some((first, _)) = found.first_key_value()
         {
             read.start = read.start.max(first.clone().into());
@@ -110,12 +109,12 @@ impl ReadWriteSet {
         }
     }
 
-    /// Returns the records of all keys read, as they are at the revision of a conflict: the keys that the
-    /// conflict names as it says, the others as they were read.
+    /// Returns all records read, as of a conflict's revision. Conflicting keys take the reported
+    /// values; the rest are unchanged.
     pub fn now(&mut self, outcome: Outcome) -> Result<PresentRecords, TransactionError> {
         let conflicts = match outcome {
             Outcome::Conflict { conflicts, .. } => conflicts,
-            // The revision is too long ago to tell: read everything again.
+            // The revision is too old to validate, so reread everything.
             Outcome::Refused(Refusal::RevisionTooOld { .. }) => return Ok(PresentRecords::new()),
             Outcome::Refused(refusal) => return TransactionRefusalSnafu { refusal }.fail(),
             _ => return Err(RequestError::Protocol.into()),
@@ -123,7 +122,7 @@ impl ReadWriteSet {
         let mut present = std::mem::take(&mut self.reads);
         for ConflictError { key, actual, record, .. } in conflicts {
             match record {
-                // The record exists, but did not fit into the answer.
+                // The record exists but did not fit in the response.
                 None if actual.version.get() > 0 => present.remove(&key),
                 record => present.insert(key, record),
             };

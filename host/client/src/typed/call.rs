@@ -19,7 +19,7 @@ use crate::functions::calls::{CallReply, QueryReply, to_component};
 use crate::typed::convert::FromPayload;
 use crate::typed::error::*;
 
-/// A component of a cluster, by name: what every generated client holds.
+/// A handle to a component, held by every generated client.
 #[derive(Clone)]
 pub struct Component {
     client: Client,
@@ -27,12 +27,13 @@ pub struct Component {
 }
 
 impl Component {
-    /// Makes a client of the component that this name points to at each call, or of a `sha256:...` text.
+    /// Creates a handle from an alias, which is resolved on each call, or a `sha256:...` hash.
     pub fn new(client: Client, name: &str) -> Self {
         Self { client, name: name.into() }
     }
 
-    /// Begins a call of a function that returns `result<T, E>`, or `T`; then `E` is [`Infallible`].
+    /// Starts a call to a function that returns `result<T, E>`. For a plain `T`, `E` is
+    /// [`Infallible`].
     pub fn call<T, E>(&self, function: &'static str) -> Call<T, E> {
         Call { component: self.clone(), function, args: vec![], returns: PhantomData }
     }
@@ -63,13 +64,13 @@ impl<T, E> Call<T, E> {
         self.args.push(arg.into_val());
     }
 
-    /// Names the key: the function runs on the key's shard and may touch keys of that shard.
+    /// Sets the routing key. The function runs on that key's shard and may access keys there.
     pub fn key(self, key: impl AsRef<[u8]>) -> KeyedCall<T, E> {
         KeyedCall { call: self, key: key.as_ref().to_vec() }
     }
 }
 
-/// A call that is complete. Awaiting it runs it: exactly once, also if replies are lost.
+/// A call that is ready to run. Awaiting it runs it exactly once, even if replies are lost.
 #[must_use = "a call needs an await to run"]
 pub struct KeyedCall<T, E = Infallible> {
     call: Call<T, E>,
@@ -79,9 +80,9 @@ pub struct KeyedCall<T, E = Infallible> {
 /// The result of a call, and its cost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypedReply<T> {
-    /// The value returned; of a `result` the payload of `ok`.
+    /// The return value, or the `ok` payload for a `result`.
     pub value: T,
-    /// The shard's revision after the call; of a query the revision that it saw.
+    /// The shard's revision after the call, or the revision that a query read.
     pub revision: Revision,
     /// Fuel used.
     pub fuel: Fuel,
@@ -106,8 +107,8 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
         self.typed(done, true)
     }
 
-    /// Runs the call if every one of `reads` still holds: see [`Client::call_if`]. The reads are of keys
-    /// of its shard. If a read does not hold, a conflict names it, and the function does not run.
+    /// Runs the call if all `reads`, which must be on its shard, are still valid; see
+    /// [`Client::call_if`]. Otherwise returns a conflict without running the function.
     pub async fn call_if(self, reads: Vec<Read>) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component: Component { client, name }, function, args, .. } = &self.call;
         let done = match to_component(name) {
@@ -117,14 +118,14 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
         self.typed(done, true)
     }
 
-    /// Runs the call as a function that may touch keys of any shard: see [`Client::call_across`].
+    /// Runs a cross-shard call; see [`Client::call_across`].
     pub async fn across(self) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component, function, args, .. } = &self.call;
         let done = component.client.call_across(&component.name, function, &self.key, args).await;
         self.typed(done, true)
     }
 
-    /// Runs a function that only reads, without the log: see [`Client::query`].
+    /// Runs a read-only function, bypassing the log; see [`Client::query`].
     pub async fn query(self, consistency: Consistency) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component: Component { client, name }, function, args, .. } = &self.call;
         let done = client.query(name, function, &self.key, args, consistency).await;

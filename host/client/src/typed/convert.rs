@@ -1,9 +1,9 @@
 //! Values of the component model as Rust values.
 //!
-//! Each type of WIT has one Rust type, as for the way there ([`IntoVal`](aspen_core::val::IntoVal)).
-//! Types with a name in WIT get both conversions from [`crate::wit!`].
-//! Promises that `from_val(into_val(x))` is `x`, bit by bit for floats, and that a value of another
-//! type gives a [`Mismatch`] with the place.
+//! Each WIT type maps to one Rust type, the same as for [`IntoVal`](aspen_core::val::IntoVal).
+//! Named WIT types get both conversions from [`crate::wit!`]. Guarantees that
+//! `from_val(into_val(x))` is `x`, bit for bit for floats, and that a type error yields a
+//! [`Mismatch`] with its path.
 
 use std::convert::Infallible;
 
@@ -15,7 +15,7 @@ use snafu::Snafu;
 #[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(display("{place}expected {expected}, found {found}"))]
 pub struct Mismatch {
-    /// The place in the value, as `receipt.from-balance: `; empty for the value itself.
+    /// The path within the value, such as `receipt.from-balance: `; empty at the top level.
     place: Box<str>,
     expected: Box<str>,
     found: Box<str>,
@@ -24,18 +24,18 @@ pub struct Mismatch {
 debug_is_text!(Mismatch);
 
 impl Mismatch {
-    /// Makes a mismatch of the value itself.
+    /// Creates a top-level mismatch.
     pub fn new(expected: impl Into<String>, found: &Val) -> Self {
         Self::other(expected, kind(found))
     }
 
-    /// Makes a mismatch of a part that is missing or too much.
+    /// Creates a mismatch for a missing or extra part.
     pub(super) fn other(expected: impl Into<String>, found: impl Into<String>) -> Self {
         let (expected, found) = (expected.into(), found.into());
         Self { place: "".into(), expected: expected.into(), found: found.into() }
     }
 
-    /// Returns the same mismatch, seen from the value around it.
+    /// Prepends `part` to the path.
     pub(super) fn within(mut self, part: &str) -> Self {
         let rest = if self.place.is_empty() { ": " } else { "." };
         self.place = [part, rest, &self.place].concat().into();
@@ -43,7 +43,7 @@ impl Mismatch {
     }
 }
 
-/// Returns the type of a value, in WIT's words.
+/// Returns the WIT name of a value's type.
 fn kind(val: &Val) -> String {
     match val {
         Val::Bool(_) => "bool",
@@ -77,7 +77,7 @@ fn kind(val: &Val) -> String {
 
 /// A Rust value that a function can return.
 pub trait FromVal: Sized {
-    /// Converts from the value that travelled.
+    /// Converts from the wire value.
     fn from_val(val: Val) -> Result<Self, Mismatch>;
 
     /// Converts from a list.
@@ -90,10 +90,10 @@ pub trait FromVal: Sized {
     }
 }
 
-/// The result of a function: a value, or nothing, which is `()`. [`Infallible`] is the error of a
-/// function that has none.
+/// A function result: a value, or `()` for none. [`Infallible`] is the error type of a function
+/// that returns no errors.
 pub trait FromPayload: Sized {
-    /// Converts from the value that travelled, if any.
+    /// Converts from the wire value, if any.
     fn from_payload(payload: Option<Val>) -> Result<Self, Mismatch>;
 }
 
@@ -188,7 +188,7 @@ impl<T: FromPayload, E: FromPayload> FromVal for Result<T, E> {
     }
 }
 
-/// Tuples, as long as Rust's own traits support them.
+/// Tuples, up to the length that Rust's standard traits support.
 macro_rules! tuples {
     ($(($($part:ident $at:tt),+))*) => { $(
         impl<$($part: FromVal),+> FromVal for ($($part,)+) {

@@ -1,7 +1,7 @@
 //! Errors of typed calls.
 //!
-//! Promises the function's own error as a value of its type. Every other error says if something was
-//! written.
+//! Guarantees that the function's own error is returned as a typed value. Every other error
+//! documents whether anything was written.
 
 use std::fmt::{self, Debug};
 
@@ -14,7 +14,7 @@ use snafu::Snafu;
 use crate::error::{RequestError, debug_is_text, text_of};
 use crate::typed::convert::Mismatch;
 
-/// A typed call did not return. `E` is the error of the function's own `result`.
+/// A typed call failed, or its outcome is unknown. `E` is the function's own error type.
 #[derive(Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum TypedCallError<E: Debug + 'static> {
@@ -35,20 +35,20 @@ pub enum TypedCallError<E: Debug + 'static> {
         /// The log lines of the call: see [`crate::CallError::Faulted`].
         log: Vec<String>,
     },
-    /// The name points to another component than the client was made for.
+    /// The alias points to a component that does not match the generated client.
     #[snafu(display(
         "{function} of {component} is not what this client was made for: {change}; make the client \
          again with `aspen client-gen`"
     ))]
     Changed {
-        /// Its name.
+        /// The component's alias.
         component: String,
         function: String,
         /// The difference.
         change: Change,
     },
-    /// A read of `call_if` does not hold, or the reads of a call across shards kept changing; the call
-    /// wrote nothing.
+    /// A `call_if` read was invalidated, or a cross-shard call kept conflicting. Nothing was
+    /// written.
     #[snafu(display("conflict on {} keys", conflicts.len()))]
     Conflict {
         /// Every read that failed.
@@ -57,7 +57,7 @@ pub enum TypedCallError<E: Debug + 'static> {
     /// The call was not started.
     #[snafu(display("{refusal}"))]
     Refused { refusal: Refusal },
-    /// The call got no good answer. It may be applied if no node answered.
+    /// The request failed. The call may still have been applied.
     #[snafu(display("{source}"), context(false))]
     Request { source: RequestError },
 }
@@ -70,23 +70,24 @@ impl<E: Debug + 'static> Debug for TypedCallError<E> {
 
 debug_is_text!(CheckError);
 
-/// The difference between an uploaded function and the one that a client was made for.
+/// How an uploaded function differs from the one the client was generated for.
 #[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum Change {
     /// The function does not exist. Nothing was written.
     #[snafu(display("there is no such function"))]
     NoFunction,
-    /// The function takes other arguments. Nothing was written.
+    /// The function takes different arguments. Nothing was written.
     #[snafu(display("the arguments do not fit the function"))]
     Arguments,
-    /// The function returned another error. Nothing was written.
+    /// The function returned an error of a different type. Nothing was written.
     #[snafu(display("it returned another error, and wrote nothing: {source}"))]
     Error {
         /// The difference.
         source: Mismatch,
     },
-    /// The function returned another value. The call was applied, unless it was a query or a dry run.
+    /// The function returned a different type. The call was applied, unless it was a query or dry
+    /// run.
     #[snafu(display("{}it returned something else: {source}", show(*applied)))]
     Result {
         /// The difference.
@@ -102,20 +103,20 @@ fn show(applied: Option<Revision>) -> String {
     applied.map_or(String::new(), |revision| format!("it was applied ({revision}), but "))
 }
 
-/// A component is not known to be the one that a client was made for.
+/// A component could not be verified to match the generated client.
 #[derive(Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum CheckError {
-    /// Some functions have other types, or do not exist.
+    /// Some functions are missing or have different types.
     #[snafu(display(
         "{component} is not what this client was made for, which wants {}; make the client again \
          with `aspen client-gen`",
         missing.join(" and ")
     ))]
     Different {
-        /// The component's name.
+        /// The component's alias.
         component: String,
-        /// The functions as the client wants them.
+        /// The signatures that the client expects.
         missing: Vec<String>,
     },
     /// The cluster did not describe the component.

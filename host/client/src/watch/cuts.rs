@@ -1,4 +1,4 @@
-//! Changes in consistent cuts: everything up to a moment, on all shards.
+//! Consistent cuts: all changes on all shards up to a timestamp.
 //!
 //! ```text
 //! s1     12:00:01  12:00:03 |          12:00:07
@@ -6,9 +6,9 @@
 //! cuts   [ up to 12:00:03                ] [ up to 12:00:07 ]
 //! ```
 //!
-//! Promises that a copy which takes the cuts one after the other is, after each of them, a state that the store had:
-//! whole transactions across shards, and of each client no commit without its earlier ones. A cut costs each shard an
-//! entry of its log, unless the shard has later entries anyway.
+//! Guarantees that a copy that applies cuts in order matches a past state of the store after each
+//! cut. Cross-shard transactions are never split, and a client's commit never appears without its
+//! earlier ones. A cut costs one log entry per shard, unless the shard already has later entries.
 
 use std::time::Duration;
 
@@ -23,39 +23,39 @@ use crate::error::*;
 use crate::watch::source::request;
 use crate::watch::{Watch, WatchFrom, WatchOptions};
 
-/// The time between two cuts: commits that come meanwhile are told together.
+/// The interval between cuts. Commits within it are delivered together.
 const CUT_EVERY: Duration = Duration::from_millis(100);
 
-/// Everything that changed between two moments.
+/// All changes between two timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// Everything up to this commit time is told: [`WatchFrom::Time`] goes on after it.
+    /// All changes through this commit time have been delivered. Resume with [`WatchFrom::Time`].
     pub time: Timestamp,
     /// The change sets of all shards, in order of commit time.
     pub sets: Vec<ChangeSet>,
 }
 
-/// A watch that tells consistent cuts. Dropping it ends it.
+/// A watch that delivers consistent cuts. Dropping it closes it.
 pub struct Cuts {
     client: Client,
     range: KeyRange,
     options: WatchOptions,
     /// The time of the last cut.
     time: Timestamp,
-    /// The time of a change that no cut has told yet.
+    /// The timestamp of a change that has not been delivered yet.
     waiting: Option<Timestamp>,
-    /// The place in each shard's changes.
+    /// The position in each shard's change log.
     places: Vec<(ShardId, ChangesFrom)>,
     /// Change sets that were read and are later than the last cut.
     later: Vec<ChangeSet>,
-    /// Tells that something changes.
+    /// Signals that something changed.
     changes: Watch,
 }
 
 impl Client {
-    /// Watches the keys of a range as [`Self::watch`] does, and tells all changes up to a moment at a time. A watch from
-    /// a time tells every change after it and none before: the time of a scan with [`crate::ScanOptions::at`], or of
-    /// the last cut that another watch told.
+    /// Like [`Self::watch`], but delivers changes in consistent cuts. Starting from a timestamp
+    /// delivers exactly the changes after it. Use the timestamp of a scan with
+    /// [`crate::ScanOptions::at`], or of an earlier watch's last cut.
     pub async fn watch_cuts(
         &self,
         range: impl Into<KeyRange>,
@@ -66,22 +66,22 @@ impl Client {
             WatchFrom::Time(time) => time,
             _ => Timestamp::default(),
         };
-        // It only tells that something changes; the shards are read when a cut is due.
+        // This watch only signals changes; the shards are read when a cut is due.
         let keys = WatchOptions { before: false, keys_only: true, from: options.from.clone() };
         let changes = self.watch(range.clone(), keys).await?;
-        // From now on means from here on.
-        let told = changes.places().zip(places).map(|(told, (shard, from))| match from {
-            ChangesFrom::Now => (shard, ChangesFrom::After(told)),
+        // Resolve "now" to the current positions.
+        let reported = changes.places().zip(places).map(|(reported, (shard, from))| match from {
+            ChangesFrom::Now => (shard, ChangesFrom::After(reported)),
             from => (shard, from),
         });
-        let (places, client, later, waiting) = (told.collect(), self.clone(), vec![], None);
+        let (places, client, later, waiting) = (reported.collect(), self.clone(), vec![], None);
         Ok(Cuts { client, range, options, time, waiting, places, later, changes })
     }
 }
 
 impl Cuts {
-    /// Returns the next cut that has changes. Waits for as long as nothing changes. After an error it can be called
-    /// again, and goes on where it was. Only [`RequestError::Compacted`] lasts.
+    /// Waits for the next non-empty cut. Can be retried after an error without losing its position.
+    /// Only [`RequestError::Compacted`] is permanent.
     pub async fn next(&mut self) -> Result<Cut, RequestError> {
         loop {
             let Some(waiting) = self.waiting.filter(|waiting| *waiting > self.time) else {
@@ -98,7 +98,7 @@ impl Cuts {
         }
     }
 
-    /// Reads all shards up to a moment.
+    /// Reads all shards up to `time`.
     async fn cut(&mut self, time: Timestamp) -> Result<Cut, RequestError> {
         let of_shard = |(shard, from): &(ShardId, ChangesFrom)| self.read(*shard, *from, time);
         let read = try_join_all(self.places.iter().map(of_shard)).await?;
@@ -113,7 +113,7 @@ impl Cuts {
         Ok(Cut { time, sets })
     }
 
-    /// Reads the changes of one shard, at least those up to a moment. Returns the revision up to which it read.
+    /// Reads one shard's changes at least up to a timestamp. Returns the revision reached.
     async fn read(
         &self,
         shard: ShardId,

@@ -1,9 +1,10 @@
-//! Marks: a moment, and the changes up to it, so that a program knows when a watch has told them all.
+//! Watermarks, which show when a watch has delivered all changes up to a timestamp.
 //!
-//! Promises that no change of the moment or before it is still to come once a watch has told the revisions of the mark.
-//! A mark costs each shard an entry of its log, unless the shard has later entries anyway.
+//! Guarantees that once a watch reaches the watermark's revisions, no change at or before its
+//! timestamp is outstanding. A watermark costs one log entry per shard, unless the shard already
+//! has later entries.
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_core::protocol::{Request, Response};
@@ -12,17 +13,17 @@ use futures::future::try_join_all;
 use crate::client::Client;
 use crate::error::*;
 
-/// A moment, and the changes of a range up to it.
+/// A watermark: a timestamp and the corresponding shard revisions for a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// Commit time.
     pub time: Timestamp,
-    /// The revision of each shard above which all changes are later.
+    /// For each shard, the revision above which all changes are later than `time`.
     revisions: Vec<(ShardId, Revision)>,
 }
 
 impl Client {
-    /// Returns a mark for a range: not before anything that was committed when this was called.
+    /// Returns a watermark that covers everything committed to a range before this call.
     pub async fn mark(&self, range: impl Into<KeyRange>) -> Result<Mark, RequestError> {
         let range = range.into();
         let shards = self.shards_of(&range);
@@ -45,14 +46,14 @@ impl Client {
 }
 
 impl Mark {
-    /// Returns the number of commits that the shards of the range have had.
+    /// Returns the total number of commits on the range's shards.
     pub fn commits(&self) -> u64 {
         self.revisions.iter().map(|(_, revision)| revision.get()).sum()
     }
 
-    /// Returns whether the mark needs no later revision of this shard than the one that was told.
-    pub(super) fn is_reached(&self, shard: ShardId, told: Revision) -> bool {
-        is_planted(Defect::MarkOvertakes)
-            || self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= told)
+    /// Returns true if `reported` has reached the watermark on this shard.
+    pub(super) fn is_reached(&self, shard: ShardId, reported: Revision) -> bool {
+        is_injected(Bug::MarkOvertakes)
+            || self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= reported)
     }
 }

@@ -1,14 +1,14 @@
-//! One shard of a watch: the page that is told, and the next one, which is fetched meanwhile.
+//! One shard of a watch: the current page and the prefetched next page.
 //!
-//! Promises that a page begins where the page before it ended. Leaves out the order among shards (`watch.rs`).
+//! Guarantees that pages are contiguous. Out of scope: ordering between shards (`watch.rs`).
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::vec;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
@@ -23,30 +23,30 @@ use crate::error::*;
 use crate::scan::SCAN_BUFFER_BYTES;
 use crate::watch::WatchOptions;
 
-/// The age of the state that a replica may have: a replica that is cut off is left after this time.
+/// Maximum replica staleness. The watch abandons a partitioned replica after this time.
 const STALE_MS_MAX: u64 = 3_000;
 
-/// The time for which a node may wait for changes, in attempts at other requests. A node that is gone is noticed sooner,
-/// by its connection.
+/// The long-poll duration, as a multiple of the attempt timeout. Connection loss detects a dead
+/// node sooner.
 const WAIT_ATTEMPTS: u128 = 6;
 
 /// One shard of a watch.
 pub struct Source {
     request: ChangesRequest,
-    /// The revision up to which all changes are told.
-    told: Revision,
+    /// The revision through which all changes have been delivered.
+    reported: Revision,
     page: vec::IntoIter<ChangeSet>,
-    /// The revision up to which the page tells all.
+    /// The last revision that the page covers.
     through: Revision,
 }
 
-/// A page under way, of the source with the number `at`.
+/// An in-flight page request for the source at index `at`.
 pub struct Fetch {
     at: usize,
     page: JoinHandle<Result<ChangesPage, RequestError>>,
 }
 
-/// A page that has come, or the reason why none came.
+/// The result of a page request.
 pub struct Arrival {
     pub at: usize,
     pub page: Result<ChangesPage, RequestError>,
@@ -91,14 +91,15 @@ pub fn request(
 }
 
 impl Source {
-    /// Makes the source of the changes of `range` on `shard`, one of `shards`.
+    /// Creates a source for `range` on `shard`, one of `shards`.
     pub fn new(shard: ShardId, range: KeyRange, options: &WatchOptions, shards: usize) -> Source {
         let request = request(shard, range, options, shards);
-        let (told, page, through) = (Revision::default(), vec![].into_iter(), Revision::default());
-        Source { request, told, page, through }
+        let (reported, page, through) =
+            (Revision::default(), vec![].into_iter(), Revision::default());
+        Source { request, reported, page, through }
     }
 
-    /// Finds the place at which to begin, and the first changes after it.
+    /// Resolves the start position and fetches the first changes.
     pub async fn begin(
         mut self,
         client: &Client,
@@ -106,7 +107,7 @@ impl Source {
     ) -> Result<Source, RequestError> {
         self.request.from = from;
         let page = client.read_changes(self.request.clone()).await?;
-        self.told = page.after;
+        self.reported = page.after;
         self.take(page);
         let wait = u32::try_from(client.link().attempt_limit().as_millis() * WAIT_ATTEMPTS);
         self.request.wait_ms = wait.unwrap_or(u32::MAX).min(CHANGES_WAIT_MS_MAX);
@@ -119,12 +120,12 @@ impl Source {
         self.request.shard
     }
 
-    /// Returns the revision up to which all changes are told.
-    pub fn told(&self) -> Revision {
-        if self.has_next() { self.told } else { self.through }
+    /// Returns the revision through which all changes have been delivered.
+    pub fn reported(&self) -> Revision {
+        if self.has_next() { self.reported } else { self.through }
     }
 
-    /// Returns true if a change set of the page is not told yet.
+    /// Returns true if the page has undelivered change sets.
     pub fn has_next(&self) -> bool {
         self.page.len() > 0
     }
@@ -132,13 +133,13 @@ impl Source {
     /// Takes the next change set of the page.
     pub fn next(&mut self) -> Option<ChangeSet> {
         let next = self.page.next()?;
-        if !is_planted(Defect::RepeatRevision) {
-            self.told = next.revision;
+        if !is_injected(Bug::RepeatRevision) {
+            self.reported = next.revision;
         }
         Some(next)
     }
 
-    /// Takes the page after the one that is told.
+    /// Advances to the next page.
     pub fn take(&mut self, page: ChangesPage) {
         self.through = page.through;
         self.page = page.sets.into_iter();

@@ -1,7 +1,7 @@
-//! The past of one key: its versions, and its record as of a moment.
+//! The history of one key: its versions, and as-of reads.
 //!
-//! Promises an error, never a wrong record, for a moment before the horizon of the change log or one that has not
-//! come yet. The cost is that of the changes of the key's shard since then: a node reads them all.
+//! Guarantees an error, never a wrong record, for a point in time that is in the future or before
+//! the change log's horizon. The cost is proportional to all changes on the key's shard since then.
 
 use aspen_core::change::ChangeSet;
 use aspen_core::key::{Key, KeyRange};
@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::error::*;
 use crate::scan::ScanOptions;
 
-/// The changes of a key that are kept, page by page.
+/// A key's retained changes, paginated.
 pub struct Versions {
     client: Client,
     request: ChangesRequest,
@@ -22,7 +22,7 @@ pub struct Versions {
 }
 
 impl Client {
-    /// Returns the changes of a key that are kept, each with its time, its cause and the record before.
+    /// Returns a key's retained changes, each with its timestamp, cause and previous record.
     pub fn versions(&self, key: impl AsRef<[u8]>) -> Result<Versions, RequestError> {
         let key = to_key(key)?;
         let request = ChangesRequest {
@@ -38,7 +38,7 @@ impl Client {
         Ok(Versions { client: self.clone(), request, is_through: false })
     }
 
-    /// Returns the record of a key as it was at a moment; `None`: the key did not exist.
+    /// Returns a key's record as of a point in time, or `None` if it did not exist.
     pub async fn get_at(
         &self,
         key: impl AsRef<[u8]>,
@@ -49,14 +49,14 @@ impl Client {
     }
 }
 
-/// Returns the range that holds this key alone.
+/// Returns the range that contains only this key.
 fn only(key: &Key) -> KeyRange {
     KeyRange::from(key.as_bytes()..).up_to(key, false)
 }
 
 impl Versions {
-    /// Returns the next changes, the oldest first; `None` at the end. Changes that are forgotten meanwhile are left
-    /// out. After an error it can be called again.
+    /// Returns the next changes, oldest first, or `None` at the end. Skips changes that have
+    /// expired in the meantime. Can be retried after an error.
     pub async fn next_page(&mut self) -> Result<Option<Vec<ChangeSet>>, RequestError> {
         while !self.is_through {
             let page = match self.client.read_changes(self.request.clone()).await {

@@ -1,7 +1,7 @@
-//! Our reader and printer of WAVE against those of the component model's own tools (`wasm-wave`).
+//! Differential tests of our WAVE parser and printer against `wasm-wave`.
 //!
-//! Promises that `wasm-wave` reads what we print, and that a text which `wasm-wave` reads means the same here.
-//! `wave_differs_on_purpose` lists the texts that the two read differently.
+//! Guarantees that `wasm-wave` parses our output, and that input it accepts has the same meaning
+//! here. `wave_differs_on_purpose` lists the exceptions.
 
 use aspen_core::function::Type;
 use aspen_core::val::Val;
@@ -13,7 +13,7 @@ use wasm_wave::wasm::WasmValue;
 use super::tests::{any_type, any_val, boxed, field};
 use super::{parse_wave, print};
 
-/// Pieces of text that an edit puts in: marks, escapes, keywords and blanks.
+/// Fragments that an edit inserts: punctuation, escapes, keywords and whitespace.
 const PIECES: [&str; 24] = [
     " ", "\n", "// no\n", ",", ":", "%", "-", "+", "0", "1", ".", "e", "a", "{", "}", "(", ")",
     "[", "]", "'", "\"", r"\", r"\u{e9}", "some",
@@ -54,7 +54,7 @@ fn wave_type(ty: &Type) -> WaveType {
     }
 }
 
-/// Returns a value of `wasm-wave` as ours.
+/// Converts a `wasm-wave` value to our type.
 fn our_val(ty: &Type, value: &Value) -> Val {
     let inner = |ty: Option<&Type>, value: Option<_>| {
         ty.zip(value).map(|(ty, value): (_, std::borrow::Cow<Value>)| Box::new(our_val(ty, &value)))
@@ -100,7 +100,7 @@ fn our_val(ty: &Type, value: &Value) -> Val {
     }
 }
 
-/// Reads a text as `wasm-wave` does.
+/// Parses a string with `wasm-wave`.
 fn read_by_wasm_wave(ty: &Type, text: &str) -> Option<Val> {
     let value: Value = wasm_wave::from_str(&wave_type(ty), text).ok()?;
     Some(our_val(ty, &value))
@@ -110,7 +110,7 @@ fn any_typed_val() -> impl Strategy<Value = (Type, Val)> {
     any_type().prop_flat_map(|ty| (Just(ty.clone()), any_val(&ty)))
 }
 
-/// Returns the text with pieces put in, or in the place of a letter.
+/// Returns the text with fragments inserted or substituted for characters.
 fn edited(text: &str, edits: &[(Index, bool, &str)]) -> String {
     let mut letters: Vec<String> = text.chars().map(String::from).collect();
     for (at, replaces, piece) in edits {
@@ -124,7 +124,7 @@ fn edited(text: &str, edits: &[(Index, bool, &str)]) -> String {
 proptest! {
     #[test]
     fn wasm_wave_reads_what_we_print((ty, val) in any_typed_val()) {
-        // Bytes are printed as text, which `wasm-wave` takes for a string alone.
+        // Bytes are printed as quoted text, which `wasm-wave` accepts only for strings.
         prop_assume!(!ty.to_string().contains("list<u8>"));
         let printed = print(&val);
         prop_assert_eq!(read_by_wasm_wave(&ty, &printed), Some(val), "{}", printed);
@@ -133,7 +133,7 @@ proptest! {
     #[test]
     fn text_of_wasm_wave_means_the_same(
         (ty, val) in any_typed_val(),
-        // The value may stand without its `some` or `ok`.
+        // The enclosing `some` or `ok` may be omitted.
         case in 0..3,
         edits in prop::collection::vec((any::<Index>(), any::<bool>(), select(&PIECES[..])), 0..4),
     ) {

@@ -1,14 +1,14 @@
-//! [`WaveError`]: why a text is no value of its type.
+//! [`WaveError`]: errors from parsing typed values.
 
 use aspen_core::error_text::debug_is_text;
 use aspen_core::key::EscapeError;
 use snafu::Snafu;
 
-/// The reasons for which texts are no arguments of a function.
+/// A function's arguments could not be parsed.
 #[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum WaveError {
-    /// The function takes more or fewer arguments.
+    /// The number of arguments is wrong.
     #[snafu(display("{function} takes {expected} arguments, {found} were given: {signature}"))]
     Count {
         function: String,
@@ -26,7 +26,7 @@ pub enum WaveError {
         #[snafu(source(from(WaveError, Box::new)))]
         source: Box<WaveError>,
     },
-    /// Another text is expected at this place.
+    /// A different token was expected here.
     #[snafu(display("expected {expected}, found {found}"))]
     Expected { expected: String, found: String },
     /// The type has no flag, field or case of this name.
@@ -41,10 +41,10 @@ pub enum WaveError {
     /// A flag or field is given twice.
     #[snafu(display("{kind} {label} is there twice"))]
     Twice { kind: &'static str, label: String },
-    /// A record lacks a field that is no `option`.
+    /// A record is missing a required field.
     #[snafu(display("field {label} is missing"))]
     Missing { label: String },
-    /// A backslash in quotes begins no escape.
+    /// A quoted string contains an invalid escape sequence.
     #[snafu(display("{source}"), context(false))]
     Escape { source: EscapeError },
 }

@@ -2,7 +2,7 @@
 
 use aspen_core::val::Val;
 
-/// Returns a value as WAVE; bytes that are text without control characters stand in quotes.
+/// Formats a value as WAVE. Bytes that form text without control characters are quoted.
 pub fn print(val: &Val) -> String {
     match val {
         Val::Bool(truth) => truth.to_string(),
@@ -47,7 +47,7 @@ fn case_of(case: &str, val: &Option<Box<Val>>) -> String {
     val.as_ref().map_or(case.into(), |val| format!("{case}({})", print(val)))
 }
 
-/// Returns the name of a case; a keyword of WAVE gets its `%`.
+/// Returns a case name, prefixed with `%` if it is a WAVE keyword.
 fn label(case: &str) -> String {
     match case {
         "true" | "false" | "some" | "none" | "ok" | "err" | "inf" | "nan" => format!("%{case}"),

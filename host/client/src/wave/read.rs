@@ -1,7 +1,8 @@
-//! Reading a value by its type.
+//! Type-directed parsing of values.
 //!
-//! The type leads, so that `1` becomes the integer that the function takes, and an error can say which
-//! type is expected. Promises fields and flags in the order of their type, and bytes for `list<u8>`.
+//! The type drives parsing, so `1` becomes the integer type that the function takes, and errors can
+//! name the expected type. Guarantees fields and flags in declaration order, and bytes for
+//! `list<u8>`.
 
 use std::str::FromStr;
 
@@ -51,7 +52,7 @@ fn word<T: FromStr>(tokens: &mut Tokens, expected: &str) -> Result<T, WaveError>
     tokens.word().parse().or_else(|_| start.fail(expected))
 }
 
-/// Reads a float. A number beyond the range of its type would be read as infinite: it is refused.
+/// Parses a float. Out-of-range numbers are rejected rather than rounded to infinity.
 fn float<T: FromStr + Copy>(
     tokens: &mut Tokens,
     ty: &str,
@@ -108,7 +109,7 @@ fn list(tokens: &mut Tokens, element: &Type, expected: &str) -> Result<Vec<Val>,
     Ok(vals)
 }
 
-/// Reads parts with commas between them, up to the closing mark; a comma may follow the last part.
+/// Parses comma-separated items up to the closing delimiter. Allows a trailing comma.
 fn parts<'a>(
     tokens: &mut Tokens<'a>,
     close: u8,
@@ -123,7 +124,7 @@ fn parts<'a>(
     Ok(())
 }
 
-/// Reads one of these names and returns its place among them.
+/// Parses one of these names and returns its index.
 fn label(tokens: &mut Tokens, kind: &'static str, known: &[String]) -> Result<usize, WaveError> {
     let start = *tokens;
     let word = tokens.word();
@@ -141,7 +142,7 @@ fn record(tokens: &mut Tokens, fields: &[Field]) -> Result<Val, WaveError> {
         return tokens.fail(format!("a record in braces, of {}", names.join(", ")));
     }
     let mut vals: Vec<Option<Val>> = vec![None; fields.len()];
-    // `{:}` is a record without a field.
+    // `{:}` is an empty record.
     if tokens.take(b':') {
         tokens.mark(b'}')?;
     } else {
@@ -201,7 +202,7 @@ fn payload(
     Ok(Some(Box::new(val)))
 }
 
-/// Reads `some(...)`, `none`, or the value alone.
+/// Parses `some(...)`, `none`, or a bare value.
 fn option(tokens: &mut Tokens, some: &Type) -> Result<Val, WaveError> {
     let start = *tokens;
     Ok(Val::Option(match tokens.word() {
@@ -214,7 +215,7 @@ fn option(tokens: &mut Tokens, some: &Type) -> Result<Val, WaveError> {
     }))
 }
 
-/// Reads `ok`, `err`, either with its value, or the value of `ok` alone.
+/// Parses `ok` or `err` with any payload, or a bare `ok` value.
 fn result(tokens: &mut Tokens, ok: Option<&Type>, err: Option<&Type>) -> Result<Val, WaveError> {
     let (start, expected) = (*tokens, "ok or err");
     Ok(Val::Result(match (tokens.word(), ok) {
@@ -228,7 +229,7 @@ fn result(tokens: &mut Tokens, ok: Option<&Type>, err: Option<&Type>) -> Result<
     }))
 }
 
-/// Reads the value of an option or result without its case; not if the value is an option or result too.
+/// Parses the bare payload of an option or result, unless it is itself an option or result.
 fn alone(tokens: &mut Tokens, ty: &Type, expected: &str) -> Result<Box<Val>, WaveError> {
     match ty {
         Type::Option(_) | Type::Result(..) => tokens.fail(expected),

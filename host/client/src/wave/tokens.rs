@@ -1,16 +1,16 @@
-//! The tokens of WAVE: marks, words and quoted texts, with blanks and comments between them.
+//! WAVE tokens: punctuation, words and quoted strings, separated by whitespace and comments.
 //!
-//! Leaves out types (`wave/read.rs`).
+//! Out of scope: types (`wave/read.rs`).
 
 use aspen_core::key::read_escape;
 
 use crate::wave::error::{ExpectedSnafu, WaveError};
 
-/// The rest of a text that is read token by token.
+/// The remaining input.
 #[derive(Clone, Copy)]
 pub struct Tokens<'a>(&'a [u8]);
 
-/// Most characters of a text that an error shows.
+/// Maximum number of input characters shown in an error.
 const SHOWN_CHARS_MAX: usize = 40;
 
 impl<'a> Tokens<'a> {
@@ -18,7 +18,7 @@ impl<'a> Tokens<'a> {
         Tokens(text.as_bytes())
     }
 
-    /// Skips blanks, and comments from `//` to the end of their line.
+    /// Skips whitespace and `//` comments.
     fn skip(&mut self) {
         self.0 = self.0.trim_ascii_start();
         while self.0.starts_with(b"//") {
@@ -27,20 +27,20 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Returns true if the next token begins with this mark.
+    /// Returns true if the next token starts with `mark`.
     pub fn is_next(&mut self, mark: u8) -> bool {
         self.skip();
         self.0.first() == Some(&mark)
     }
 
-    /// Takes this mark; returns false if another token is next.
+    /// Consumes `mark`; returns false if another token is next.
     pub fn take(&mut self, mark: u8) -> bool {
         let is_next = self.is_next(mark);
         self.0 = &self.0[usize::from(is_next)..];
         is_next
     }
 
-    /// Takes this mark, or fails.
+    /// Consumes `mark`, or fails.
     pub fn mark(&mut self, mark: u8) -> Result<(), WaveError> {
         if self.take(mark) { Ok(()) } else { self.fail(format!("'{}'", mark as char)) }
     }
@@ -55,7 +55,7 @@ impl<'a> Tokens<'a> {
         std::str::from_utf8(word).unwrap_or_default()
     }
 
-    /// Takes text in these quotes, with its escapes replaced; `None` if another token is next.
+    /// Consumes and unescapes a quoted string; `None` if another token is next.
     pub fn quoted(&mut self, quote: u8) -> Result<Option<Vec<u8>>, WaveError> {
         let start = *self;
         if !self.take(quote) {
@@ -78,7 +78,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Fails unless all is read.
+    /// Fails if any input remains.
     pub fn end(&mut self) -> Result<(), WaveError> {
         self.skip();
         if self.0.is_empty() { Ok(()) } else { self.fail("the end of the text") }

@@ -1,8 +1,9 @@
-//! Removing all keys of a range: in steps, while others work.
+//! Incremental, throttled range deletion.
 //!
-//! Promises that each step is one transaction of one shard, and that a shard rests after each step for as long as the step took:
-//! other clients have at least half of its time. Leaves out atomicity: a reader sees the range shrink, and a key that is written
-//! meanwhile may stay or go. After an error the same call goes on.
+//! Guarantees that each step is a single-shard transaction followed by an equally long pause, which
+//! leaves at least half of the shard's time for other clients. Out of scope: atomicity. Readers see
+//! the range shrink, and concurrently written keys may or may not be deleted. After an error,
+//! repeat the call to resume.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -17,21 +18,22 @@ use tokio::time::{Instant, sleep_until};
 use crate::client::Client;
 use crate::error::*;
 
-/// Keys of one step: apply takes about a millisecond for them, and other writes of the shard wait so long.
+/// Keys per step. Applying them blocks the shard's other writes for about a millisecond.
 const STEP_KEYS: usize = 128;
 
 /// Bytes of keys and values that one step removes, unless its first record is larger. The change
 /// log keeps the old values of a revision only up to a limit, and historical reads need them.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Keys that are looked up at a time: a request costs more than its keys, and a read holds nobody up.
+/// Keys fetched per request. Request overhead dominates, and reads do not block other clients.
 const PAGE_KEYS: u32 = 7 * STEP_KEYS as u32;
 
-/// The least time between two steps of all shards together, which share the nodes' cores: a million keys take a minute.
+/// Minimum interval between steps across all shards, since they share CPU cores. A million keys
+/// take a minute.
 const STEP_EVERY: Duration = Duration::from_millis(8);
 
 impl Client {
-    /// Removes every key of a range, and returns how many there were. `removed` hears of each step.
+    /// Deletes every key in a range and returns the count. Calls `removed` after each step.
     pub async fn delete_range(
         &self,
         range: impl Into<KeyRange>,
@@ -89,7 +91,7 @@ fn steps(mut items: &[Item]) -> impl Iterator<Item = &[Item]> {
     })
 }
 
-/// Returns the next free time for a step, and takes it.
+/// Reserves and returns the next time slot for a step.
 fn book(next_step: &Mutex<Instant>) -> Instant {
     let mut next = next_step.lock().unwrap_or_else(PoisonError::into_inner);
     *next = Instant::now().max(*next + STEP_EVERY);

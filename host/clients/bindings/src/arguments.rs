@@ -1,4 +1,4 @@
-//! Arguments that programs give as text.
+//! Arguments that applications pass as strings.
 
 use aspen_client::{Lease, LeaseId, Revision, Timestamp, WatchFrom};
 
@@ -8,10 +8,11 @@ use crate::failure::Failure;
 pub fn lease(text: &str) -> Result<Lease, Failure> {
     let id = text.parse::<LeaseId>().ok();
     let lease = id.and_then(|id| Some(Lease { shard: id.shard()?, id }));
-    lease.ok_or_else(|| Failure::invalid(format!("{text} is no lease")))
+    lease.ok_or_else(|| Failure::invalid(format!("{text} is not a lease")))
 }
 
-/// Reads the place at which a watch begins: `start`, milliseconds since 1970, a revision such as `r42`, or a token. `None`: now.
+/// Parses a watch's start position: `start`, Unix milliseconds, a revision such as `r42`, or a
+/// token. `None` means now.
 pub fn watch_from(text: Option<&str>) -> Result<WatchFrom, Failure> {
     if let Some(revision) = text.and_then(|text| text.strip_prefix('r')?.parse().ok()) {
         return Ok(WatchFrom::Revision(Revision::new(revision)));

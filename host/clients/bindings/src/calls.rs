@@ -1,4 +1,4 @@
-//! The ways to run a function, behind one door.
+//! A single entry point for all kinds of function calls.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use crate::failure::Failure;
 pub enum CallKind {
     /// In the log of one shard.
     Call,
-    /// As a transaction across shards.
-    CallAcross,
-    /// Without writes, on a state that is not older than this; `None`: on the present one.
+    /// As a cross-shard transaction.
+    CrossShardCall,
+    /// Read-only, with this maximum staleness; `None` reads the current state.
     Query(Option<Duration>),
-    /// As [`CallKind::Call`], without an effect.
+    /// Like [`CallKind::Call`], but without applying the effects.
     DryRun,
 }
 
-/// The value that a function returned: of a `result` type the payload of `ok`, or that of `err`.
+/// A function's return value, or the `ok` or `err` payload for a `result` type.
 pub type ReturnValue = Result<Option<Val>, Option<Val>>;
 
-/// A function that ran.
+/// The result of running a function.
 pub struct Ran {
     pub value: ReturnValue,
-    /// Of a dry run: what the function did.
+    /// The function's effects, for a dry run.
     pub did: Option<DryRun>,
 }
 
@@ -41,7 +41,7 @@ pub async fn call(
     let mut did = None;
     let ran = match kind {
         CallKind::Call => client.call(component, function, key, args).await.map(|it| it.value),
-        CallKind::CallAcross => {
+        CallKind::CrossShardCall => {
             client.call_across(component, function, key, args).await.map(|it| it.value)
         }
         CallKind::Query(age) => {

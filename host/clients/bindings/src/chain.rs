@@ -1,4 +1,4 @@
-//! [`Chain`]: a transaction that is put together part by part.
+//! [`Chain`]: a transaction that is built incrementally.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -6,7 +6,7 @@ use aspen_client::{Client, ClientTransaction, TransactionOutcome, WriteError};
 
 use crate::failure::Failure;
 
-/// A transaction in one chain: expectations, writes, commit.
+/// A transaction builder: expectations, writes, commit.
 pub struct Chain(Mutex<Option<ClientTransaction>>);
 
 impl Chain {

@@ -12,13 +12,13 @@ use tokio_real::sync::{Mutex, watch};
 
 use crate::failure::Failure;
 
-/// A client, and the store that ends with the client if there is one in this process.
+/// A client and its embedded store, if any, which closes with it.
 pub struct Connection {
     client: Client,
     /// Locked while the store shuts down, so that every caller of `close` waits for that.
     store: Arc<Mutex<Option<Embedded>>>,
     is_closed: watch::Sender<bool>,
-    /// Where a store goes on that nobody closed.
+    /// The runtime that shuts down a store that was never closed.
     threads: Handle,
 }
 
@@ -28,7 +28,8 @@ impl Connection {
         Connection { client, store, is_closed, threads: Handle::current() }
     }
 
-    /// Connects with the text of a ticket. `limit`: the time that an operation may take with all its repeats; `None`: 30 s.
+    /// Connects with a ticket string. `limit` is the operation timeout, including retries; the
+    /// default is 30 s.
     pub async fn connect(ticket: &str, limit: Option<Duration>) -> Result<Connection, Failure> {
         let ticket = ticket.trim().parse::<Ticket>();
         let ticket = ticket.map_err(|error| Failure::invalid(format!("bad ticket: {error}")))?;
@@ -42,14 +43,15 @@ impl Connection {
         Ok(Connection::new(client, None))
     }
 
-    /// Opens the store in a folder; creates the store, with so many shards, if there is none.
-    pub async fn open(folder: PathBuf, shards: u16) -> Result<Connection, Failure> {
-        // An absolute path: the process may go to another folder. An empty one is refused.
-        let folder = std::path::absolute(folder);
-        let folder = folder.map_err(|error| Failure::invalid(format!("no folder: {error}")))?;
-        // A task of its own: if the caller gives up, the store closes once it is open.
+    /// Opens the store in a directory, creating it with `shards` shards if necessary.
+    pub async fn open(directory: PathBuf, shards: u16) -> Result<Connection, Failure> {
+        // Use an absolute path, since the working directory may change. An empty path is rejected.
+        let directory = std::path::absolute(directory);
+        let directory =
+            directory.map_err(|error| Failure::invalid(format!("no directory: {error}")))?;
+        // Use a separate task, so that the store is closed after opening if the caller cancels.
         let opened = spawn(async move {
-            let store = aspen_node::open_sharded(folder, shards).await?;
+            let store = aspen_node::open_sharded(directory, shards).await?;
             Ok(Connection::new(store.client(), Some(store)))
         });
         opened.await.map_err(|error| Failure::new("OpenError", error.to_string()))?
@@ -60,11 +62,11 @@ impl Connection {
         self.client.clone()
     }
 
-    /// Closes the client, and the store if there is one. Requests under way fail.
+    /// Closes the client and any embedded store. In-flight requests fail.
     pub async fn close(&self) {
         self.is_closed.send_replace(true);
         let (client, store) = (self.client(), self.store.clone());
-        // A task of its own, so that it completes even if the caller is cancelled.
+        // Use a separate task, so that it completes even if the caller is canceled.
         let closing = spawn(async move {
             let mut store = store.lock().await;
             match store.take() {

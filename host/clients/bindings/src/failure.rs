@@ -1,4 +1,4 @@
-//! [`Failure`]: an error by its name, which is the same in all languages.
+//! [`Failure`]: an error with a name that is the same in all languages.
 
 use aspen_client::{
     CallError, ConflictError, ConnectError, Refusal, RequestError, TransactionError, WriteError,
@@ -7,34 +7,34 @@ use aspen_client::{
 use aspen_core::protocol::ErrorReply;
 use aspen_node::NodeError;
 
-/// An error that a program can tell apart by its name.
+/// An error that applications can identify by name.
 #[derive(Debug)]
 pub struct Failure {
-    /// The name of the error's class: each language has one.
+    /// The name of the error class in each language.
     pub name: &'static str,
-    /// The text: what happened, and the remedy if there is one.
+    /// A description of the error, with the remedy if there is one.
     pub message: String,
     pub detail: Detail,
 }
 
-/// The parts that some errors have besides their text.
+/// Additional data that some errors carry.
 #[derive(Debug, Default)]
 pub enum Detail {
     #[default]
     None,
-    /// Of `Conflict`: the keys.
+    /// The keys of a `Conflict`.
     Keys(Vec<Vec<u8>>),
-    /// Of `FunctionFault`: the lines that the function logged.
+    /// The log lines of a `FunctionFault`.
     Log(Vec<String>),
 }
 
 impl Failure {
-    /// Makes an error without details.
+    /// Creates an error without details.
     pub fn new(name: &'static str, message: impl Into<String>) -> Failure {
         Failure { name, message: message.into(), detail: Detail::None }
     }
 
-    /// An argument that was not sent.
+    /// Creates an invalid-argument error. No request was sent.
     pub fn invalid(message: impl Into<String>) -> Failure {
         Failure::new("InvalidRequest", message)
     }

@@ -1,6 +1,6 @@
-//! The common part of the clients for other languages: connecting, errors by name, arguments as text, calls by kind.
+//! Code shared by the language bindings: connections, errors, argument parsing and calls.
 //!
-//! Leaves out everything that only one language has: its objects, its threads, its way to wait.
+//! Out of scope: language-specific objects, threading and async support.
 
 mod failure;
 mod arguments;

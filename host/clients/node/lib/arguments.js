@@ -80,7 +80,7 @@ export function startOf(start) {
 
 /** The types of the options that no function above checks. @type {{ [name: string]: string }} */
 const OPTION_TYPES = {
-  across: 'boolean', before: 'boolean', keysOnly: 'boolean', oneMoment: 'boolean', reverse: 'boolean',
+  across: 'boolean', before: 'boolean', keysOnly: 'boolean', snapshot: 'boolean', reverse: 'boolean',
   maxAgeMs: 'number', shards: 'number', timeoutMs: 'number', ttlMs: 'number', lease: 'string',
 };
 

@@ -34,7 +34,7 @@ function load() {
   try {
     return createRequire(import.meta.url)('./aspen.node');
   } catch (cause) {
-    throw new Error('the Rust half of the package does not load: `npm install` in the folder of the package builds it', { cause });
+    throw new Error('the Rust half of the package does not load: `npm install` in the directory of the package builds it', { cause });
   }
 }
 
@@ -165,7 +165,7 @@ function closeOnAbort(signal, stream) {
   return close;
 }
 
-/** Finds the text of a ticket: itself, a file, or a folder with a file `ticket`. @param {string} ticket */
+/** Finds the text of a ticket: itself, a file, or a directory with a file `ticket`. @param {string} ticket */
 function read(ticket) {
   // A directory may be called `aspen1` too.
   if (ticket.trimStart().startsWith('aspen1') && !existsSync(ticket)) return ticket;
@@ -175,7 +175,7 @@ function read(ticket) {
 /**
  * Connects to a cluster.
  *
- * @param {string | URL} [ticket] The folder of `aspen dev` or of a node, a ticket's file, or its text.
+ * @param {string | URL} [ticket] The directory of `aspen dev` or of a node, a ticket's file, or its text.
  * @param {Waiting & { timeoutMs?: number }} [options] `timeoutMs`: the time that an operation may take with all its repeats,
  *   30,000 if none is given.
  * @param {[]} extra
@@ -190,17 +190,17 @@ export async function connect(ticket = '.aspen', options = {}, ...extra) {
 /**
  * Opens a store in this process, without a server; creates the store if there is none.
  *
- * Writes are durable in the folder, which one process at a time can open. Close the client before you open the folder again.
+ * Writes are durable in the directory, which one process at a time can open. Close the client before you open the directory again.
  *
- * @param {string | URL} folder
+ * @param {string | URL} directory
  * @param {Waiting & { shards?: number }} [options] `shards`, from 1 to 256, are for a store that is created: each writes and runs
  *   functions on a thread of its own. 1 if none are given.
  * @param {[]} extra
  * @returns {Promise<Client>}
  */
-export async function open(folder, options = {}, ...extra) {
+export async function open(directory, options = {}, ...extra) {
   const { shards = 1, signal } = checkOptions('open', options, ['shards', 'signal'], extra);
-  const path = pathOf(folder, 'folder');
+  const path = pathOf(directory, 'directory');
   if (!(Number.isInteger(shards) && shards >= 1 && shards <= 256)) throw new RangeError(`a store has 1 to 256 shards, not ${shards}`);
   return new Client(await run(signal, (abort) => native.open(path, shards, abort)));
 }
@@ -227,7 +227,7 @@ export class Client {
     this.#inner = inner;
   }
 
-  /** Ends the connection, and closes the store if that is in this process. Requests under way fail. @returns {Promise<void>} */
+  /** Ends the connection, and closes the store if that is in this process. Requests in progress fail. @returns {Promise<void>} */
   close() {
     return run(undefined, () => this.#inner.close());
   }
@@ -294,15 +294,15 @@ export class Client {
    * Gives the keys that begin with `prefix`, in order; at most `limit`, all if 0 or `Infinity`.
    *
    * @param {Text} [prefix]
-   * @param {Waiting & { limit?: number, reverse?: boolean, keysOnly?: boolean, oneMoment?: boolean }} [options] `oneMoment`: the
+   * @param {Waiting & { limit?: number, reverse?: boolean, keysOnly?: boolean, snapshot?: boolean }} [options] `snapshot`: the
    *   whole scan is of one moment on all shards.
    * @param {[]} extra
    * @returns {AsyncGenerator<Item, void, void>}
    */
   async *scan(prefix = '', options = {}, ...extra) {
-    const { limit = 0, reverse = false, keysOnly = false, oneMoment = false, signal } =
-      checkOptions('scan', options, ['limit', 'reverse', 'keysOnly', 'oneMoment', 'signal'], extra);
-    const how = { limit: limitOf(limit), reverse, keysOnly, oneMoment };
+    const { limit = 0, reverse = false, keysOnly = false, snapshot = false, signal } =
+      checkOptions('scan', options, ['limit', 'reverse', 'keysOnly', 'snapshot', 'signal'], extra);
+    const how = { limit: limitOf(limit), reverse, keysOnly, snapshot };
     const scan = await run(signal, (abort) => this.#inner.scan(bytes(prefix), how, abort));
     const close = closeOnAbort(signal, scan);
     try {

@@ -186,7 +186,7 @@ function writePlain(out, type, value) {
       const isSingle = type === 'F32';
       // Beyond the range of the type it would be infinite.
       if (isSingle && Number.isFinite(value) && !Number.isFinite(Math.fround(value))) {
-        throw new RangeError(`${value} is no f32`);
+        throw new RangeError(`${value} is not an f32`);
       }
       out.byte(isSingle ? 10 : 11);
       return out.float(value, isSingle);

@@ -21,7 +21,7 @@ type PromiseOf<'env, T> = napi::Result<PromiseRaw<'env, T>>;
 #[napi]
 pub struct Client(Arc<Connection>);
 
-/// Connects with the text of a ticket.
+/// Connects with a ticket string.
 #[napi]
 pub fn connect<'env>(
     env: &'env Env,
@@ -35,19 +35,17 @@ pub fn connect<'env>(
     })
 }
 
-/// Opens the store in a folder, or creates one with so many shards.
+/// Opens the store in a directory, or creates one with the given shard count.
 #[napi]
 pub fn open<'env>(
     env: &'env Env,
-    folder: String,
+    directory: String,
     shards: u16,
     abort: Option<&Abort>,
 ) -> PromiseOf<'env, Client> {
-    run(
-        env,
-        abort,
-        async move { Ok(Client(Arc::new(Connection::open(folder.into(), shards).await?))) },
-    )
+    run(env, abort, async move {
+        Ok(Client(Arc::new(Connection::open(directory.into(), shards).await?)))
+    })
 }
 
 /// Counts the background tasks of this library. The tests use it to detect leaked operations.
@@ -56,21 +54,21 @@ pub fn running_tasks(env: &Env) -> PromiseOf<'_, i64> {
     run(env, None, async { Ok(Handle::current().metrics().num_alive_tasks() as i64) })
 }
 
-/// How a scan goes through its keys.
+/// Scan options.
 #[napi(object)]
 pub struct ScanHow {
     pub limit: u32,
     pub reverse: bool,
     pub keys_only: bool,
-    pub one_moment: bool,
+    pub snapshot: bool,
 }
 
 /// The functions of a component.
 #[napi(object)]
 pub struct Functions {
-    /// As WIT writes them.
+    /// The signatures in WIT syntax.
     pub texts: Vec<String>,
-    /// In JSON: names and types of parameters, and the type of the result.
+    /// Parameter names, parameter types and result types, as JSON.
     pub signatures: String,
 }
 
@@ -83,20 +81,20 @@ pub struct CallOf {
     pub args: Buffer,
     /// `call`, `across`, `dry-run` or `query`.
     pub kind: String,
-    /// Of a query: the age that the state may have.
+    /// The maximum staleness, for a query.
     pub max_age_ms: Option<f64>,
 }
 
-/// The end of a function.
+/// The result of a function.
 #[napi(object)]
 pub struct ReturnValue {
     pub is_error: bool,
     pub value: Option<Buffer>,
-    /// Of a dry run: what the function did.
+    /// The function's effects, for a dry run.
     pub did: Option<JsDryRun>,
 }
 
-/// Reads the time for which a key stays.
+/// Converts a TTL or a lease to an expiry.
 pub fn expiry_of(ttl_ms: Option<f64>, lease_name: Option<String>) -> Result<Expiry, Failure> {
     Ok(match (ttl_ms, lease_name) {
         (None, None) => Expiry::Never,
@@ -180,10 +178,9 @@ impl Client {
         abort: Option<&Abort>,
     ) -> PromiseOf<'env, Scan> {
         let (connection, prefix) = (self.0.clone(), prefix.to_vec());
-        let ScanHow { limit, reverse, keys_only, one_moment } = how;
+        let ScanHow { limit, reverse, keys_only, snapshot } = how;
         let limit = limit as usize;
-        let options =
-            ScanOptions { limit, reverse, keys_only, one_moment, ..ScanOptions::default() };
+        let options = ScanOptions { limit, reverse, keys_only, snapshot, ..ScanOptions::default() };
         run(env, abort, async move {
             Ok(Scan(Arc::new(Stream::scan(connection, prefix, options).await?)))
         })
@@ -297,7 +294,7 @@ impl Client {
         run(env, abort, async move {
             let kind = match &*kind {
                 "query" => CallKind::Query(max_age_ms.map(milliseconds).transpose()?),
-                "across" => CallKind::CallAcross,
+                "across" => CallKind::CrossShardCall,
                 "dry-run" => CallKind::DryRun,
                 _ => CallKind::Call,
             };

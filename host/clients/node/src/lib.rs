@@ -1,7 +1,8 @@
-//! The Rust half of the package `aspen` for Node.js; the other half, in `lib`, has the classes that programs see.
+//! The native part of the `aspen` package for Node.js. The public classes are in `lib`.
 //!
-//! Each operation is a promise. Keys, values, and the arguments and results of functions come and go as bytes, the latter in
-//! the form of `aspen_core::val`. Promises that an error is an object in JSON, which `lib/errors.js` makes a class of.
+//! Each operation returns a promise. Keys, values, arguments and results are passed as bytes; the
+//! last two use the `aspen_core::val` encoding. Guarantees that errors are JSON objects, which
+//! `lib/errors.js` converts to error classes.
 
 mod run;
 mod records;

@@ -4,7 +4,7 @@ use aspen_client::{ChangeSet, DryRun, Image, Item, LeaseId, Record, WriteOp};
 use napi::bindgen_prelude::Buffer;
 use napi_derive::napi;
 
-/// A value with its numbers.
+/// A value with its metadata.
 #[napi(object, js_name = "Record")]
 pub struct JsRecord {
     pub value: Option<Buffer>,
@@ -21,7 +21,7 @@ pub struct JsItem {
     pub record: JsRecord,
 }
 
-/// A write that is durable on a majority.
+/// A write that is durable on a quorum.
 #[napi(object)]
 pub struct Written {
     pub version: i64,
@@ -43,7 +43,7 @@ pub struct JsChangeSet {
     pub revision: i64,
     pub time_ms: i64,
     pub changes: Vec<JsChange>,
-    /// The place after this change set.
+    /// A token that resumes after this change set.
     pub token: String,
 }
 
@@ -100,7 +100,7 @@ pub struct JsRead {
     pub version: i64,
 }
 
-/// A key that a function wrote; without a value if it removed the key, or changed only its time to live.
+/// A key that a function wrote. It has no value if it was deleted or only its TTL changed.
 #[napi(object, js_name = "Write")]
 pub struct JsWrite {
     pub key: Buffer,

@@ -1,4 +1,4 @@
-//! Running futures for JavaScript: promises that an [`Abort`] can end.
+//! Runs futures as JavaScript promises that an [`Abort`] can cancel.
 
 use std::future::pending;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use napi_derive::napi;
 use serde_json::json;
 use tokio_real::{self as tokio, sync::watch};
 
-/// Ends operations before they are done. Requests that they have sent may still be applied.
+/// Cancels pending operations. Requests already sent may still be applied.
 #[napi]
 #[derive(Default)]
 pub struct Abort(watch::Sender<bool>);
@@ -21,14 +21,14 @@ impl Abort {
         Abort::default()
     }
 
-    /// Ends the operations that were begun with this.
+    /// Cancels the operations started with this handle.
     #[napi]
     pub fn abort(&self) {
         self.0.send_replace(true);
     }
 }
 
-/// Returns the promise of an operation.
+/// Runs an operation and returns its promise.
 pub fn run<'env, T, F>(
     env: &'env Env,
     abort: Option<&Abort>,
@@ -43,7 +43,7 @@ where
         let aborted = async {
             let Some(mut aborted) = aborted else { return pending().await };
             if aborted.wait_for(|is_aborted| *is_aborted).await.is_err() {
-                // Nobody can abort any more.
+                // The operation can no longer be aborted.
                 pending().await
             }
         };
@@ -55,7 +55,7 @@ where
     })
 }
 
-/// Makes an error whose text is an object in JSON.
+/// Creates an error whose message is a JSON object.
 pub fn to_error(failure: Failure) -> napi::Error {
     let Failure { name, message, detail } = failure;
     let (keys, log) = match detail {
@@ -67,8 +67,8 @@ pub fn to_error(failure: Failure) -> napi::Error {
     napi::Error::from_reason(error.to_string())
 }
 
-/// Returns a time that JavaScript gives in milliseconds.
+/// Converts JavaScript milliseconds to a duration.
 pub fn milliseconds(ms: f64) -> Result<Duration, Failure> {
-    let refused = |_| Failure::invalid(format!("{ms} is no time in milliseconds"));
+    let refused = |_| Failure::invalid(format!("{ms} is not a time in milliseconds"));
     Duration::try_from_secs_f64(ms / 1000.0).map_err(refused)
 }

@@ -1,4 +1,4 @@
-//! Scans and watches: objects that give one page, or one change set, after the other.
+//! Scans and watches, which yield one page or change set at a time.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use napi_derive::napi;
 use crate::records::{JsChangeSet, JsItem, change_set, items};
 use crate::run::{Abort, run};
 
-/// A scan under way.
+/// An open scan.
 #[napi]
 pub struct Scan(pub(crate) Arc<Stream<aspen_client::Scan>>);
 
 #[napi]
 impl Scan {
-    /// Gives the next items; null at the end.
+    /// Resolves to the next items, or null at the end.
     #[napi]
     pub fn next_page<'env>(
         &self,
@@ -33,13 +33,13 @@ impl Scan {
     }
 }
 
-/// A watch under way.
+/// An open watch.
 #[napi]
 pub struct Watch(pub(crate) Arc<Stream<aspen_client::Watch>>);
 
 #[napi]
 impl Watch {
-    /// Gives the next change set; null once the watch is closed.
+    /// Resolves to the next change set, or null once the watch is closed.
     #[napi]
     pub fn next_set<'env>(
         &self,
@@ -52,7 +52,7 @@ impl Watch {
         })
     }
 
-    /// Ends the watch and a pending wait.
+    /// Closes the watch and cancels any pending wait.
     #[napi]
     pub fn close(&self) {
         self.0.close();

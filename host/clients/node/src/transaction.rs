@@ -1,4 +1,4 @@
-//! Transactions whose work is a function of JavaScript, of which the package runs the attempts; and those in one chain.
+//! Callback transactions, whose retry loop runs in JavaScript, and builder transactions.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio_real::sync::Mutex;
 use crate::client::expiry_of;
 use crate::run::{Abort, run, to_error};
 
-/// The attempts at a transaction.
+/// A transaction's retry state.
 #[napi]
 pub struct Attempts(pub(crate) Arc<Mutex<aspen_client::Attempts>>);
 
@@ -27,8 +27,8 @@ impl Attempts {
         run(env, abort, async move { Ok(Transaction(attempts.lock().await.begin().await?)) })
     }
 
-    /// Ends an attempt; `has_failed`: its work threw. Gives true if the attempt counts; false: what was read has changed, and
-    /// another one is due.
+    /// Finishes an attempt; `has_failed` means that the callback threw. Resolves to false if its
+    /// reads were invalidated and it must be retried.
     #[napi]
     pub fn end<'env>(
         &self,
@@ -105,13 +105,13 @@ impl Transaction {
     }
 }
 
-/// A transaction in one chain.
+/// A transaction builder.
 #[napi]
 pub struct Chain(pub(crate) Arc<aspen_bindings::Chain>);
 
 #[napi]
 impl Chain {
-    /// Expects a version of a key, or a mod revision; neither: that the key does not exist.
+    /// Expects a key's version or mod revision. If neither is given, expects the key to be absent.
     #[napi]
     pub fn read(
         &self,
@@ -144,7 +144,7 @@ impl Chain {
         self.0.add(|parts| parts.delete(key)).map_err(to_error)
     }
 
-    /// Gives the revision of the commit.
+    /// Resolves to the commit revision.
     #[napi]
     pub fn commit<'env>(
         &self,

@@ -1,5 +1,5 @@
 // The package against a real cluster, whose ticket is in ASPEN_CONNECT. The components `bank` and `echo` are uploaded there, and
-// are files in the folder ASPEN_COMPONENTS. Run by the tests of the program `aspen`.
+// are files in the directory ASPEN_COMPONENTS. Run by the tests of the program `aspen`.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -351,7 +351,7 @@ test('a scan that is left or aborted stops and releases its view', async () => {
   await Promise.all(Array.from({ length: 12 }, (_, number) => client.put(`views/${number}`, Buffer.alloc(500_000))));
   // A shard holds 16 views at a time.
   for (let count = 0; count < 20; count += 1) {
-    for await (const _ of client.scan('views/', { oneMoment: true })) break;
+    for await (const _ of client.scan('views/', { snapshot: true })) break;
   }
   const end = new AbortController();
   const scan = client.scan('views/', { keysOnly: true, signal: end.signal });
@@ -428,7 +428,7 @@ test('a worker thread has clients of its own', async () => {
   assert.equal(String((await client.get('worker'))?.value), '1');
 });
 
-test('a program ends with requests under way, and without them', () => {
+test('a program ends with requests in progress, and without them', () => {
   const begin = `
     import { connect } from 'aspen';
     const client = await connect(process.env.ASPEN_CONNECT);

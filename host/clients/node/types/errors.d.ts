@@ -20,7 +20,7 @@ export class AspenError extends Error {
 /** No node answered in time. A write may still be applied, once. */
 export class Unreachable extends AspenError {
 }
-/** The store in a folder cannot be opened: it is in use, damaged, or of another version. */
+/** The store in a directory cannot be opened: it is in use, corrupt, or of another version. */
 export class OpenError extends AspenError {
 }
 /** The session ended during a write, and nobody knows whether it was applied. */
@@ -41,7 +41,7 @@ export class NotFound extends AspenError {
 /** Changes that were asked for are not kept any more: begin with a scan. */
 export class Compacted extends AspenError {
 }
-/** The client is closed, or the transaction is over. A write that was under way may still have been applied. */
+/** The client is closed, or the transaction is over. A write that was in progress may still have been applied. */
 export class Closed extends AspenError {
 }
 /** Inside of a transaction: what it read has changed. Let it pass, and the transaction runs again. */

@@ -1,7 +1,7 @@
 /**
  * Connects to a cluster.
  *
- * @param {string | URL} [ticket] The folder of `aspen dev` or of a node, a ticket's file, or its text.
+ * @param {string | URL} [ticket] The directory of `aspen dev` or of a node, a ticket's file, or its text.
  * @param {Waiting & { timeoutMs?: number }} [options] `timeoutMs`: the time that an operation may take with all its repeats,
  *   30,000 if none is given.
  * @param {[]} extra
@@ -13,15 +13,15 @@ export function connect(ticket?: string | URL, options?: Waiting & {
 /**
  * Opens a store in this process, without a server; creates the store if there is none.
  *
- * Writes are durable in the folder, which one process at a time can open. Close the client before you open the folder again.
+ * Writes are durable in the directory, which one process at a time can open. Close the client before you open the directory again.
  *
- * @param {string | URL} folder
+ * @param {string | URL} directory
  * @param {Waiting & { shards?: number }} [options] `shards`, from 1 to 256, are for a store that is created: each writes and runs
  *   functions on a thread of its own. 1 if none are given.
  * @param {[]} extra
  * @returns {Promise<Client>}
  */
-export function open(folder: string | URL, options?: Waiting & {
+export function open(directory: string | URL, options?: Waiting & {
     shards?: number;
 }): Promise<Client>;
 /**
@@ -38,7 +38,7 @@ export class Client {
      * @param {unknown} inner
      */
     constructor(inner: unknown);
-    /** Ends the connection, and closes the store if that is in this process. Requests under way fail. @returns {Promise<void>} */
+    /** Ends the connection, and closes the store if that is in this process. Requests in progress fail. @returns {Promise<void>} */
     close(): Promise<void>;
     /**
      * Returns the record of a key; `undefined` if it does not exist. Linearizable.
@@ -84,7 +84,7 @@ export class Client {
      * Gives the keys that begin with `prefix`, in order; at most `limit`, all if 0 or `Infinity`.
      *
      * @param {Text} [prefix]
-     * @param {Waiting & { limit?: number, reverse?: boolean, keysOnly?: boolean, oneMoment?: boolean }} [options] `oneMoment`: the
+     * @param {Waiting & { limit?: number, reverse?: boolean, keysOnly?: boolean, snapshot?: boolean }} [options] `snapshot`: the
      *   whole scan is of one moment on all shards.
      * @param {[]} extra
      * @returns {AsyncGenerator<Item, void, void>}
@@ -93,7 +93,7 @@ export class Client {
         limit?: number;
         reverse?: boolean;
         keysOnly?: boolean;
-        oneMoment?: boolean;
+        snapshot?: boolean;
     }): AsyncGenerator<Item, void, void>;
     /**
      * Watches the keys that begin with `prefix`: gives every change as it is committed, without a gap or a repeat.

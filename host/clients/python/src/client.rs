@@ -24,19 +24,19 @@ use crate::values::{arguments, maybe};
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct Client {
     connection: ProcessLocal<Arc<Connection>>,
-    /// The functions of components that were called, by name.
+    /// Cached manifests of the components called so far, by alias.
     manifests: Arc<Mutex<HashMap<String, Arc<Manifest>>>>,
 }
 
 type Loop<'a, 'py> = Option<&'a Bound<'py, EventLoop>>;
 
-/// Returns a time that Python gives in seconds.
+/// Converts Python seconds to a duration.
 pub fn seconds(seconds: f64) -> PyResult<Duration> {
-    let refused = |_| PyValueError::new_err(format!("{seconds:?} is no time in seconds"));
+    let refused = |_| PyValueError::new_err(format!("{seconds:?} is not a time in seconds"));
     Duration::try_from_secs_f64(seconds).map_err(refused)
 }
 
-/// Connects with the text of a ticket.
+/// Connects with a ticket string.
 #[pyfunction]
 #[pyo3(signature = (ticket, timeout, event_loop))]
 pub fn connect(
@@ -49,26 +49,26 @@ pub fn connect(
     run(py, event_loop, async move { Ok(client(Connection::connect(&ticket, limit).await?)) })
 }
 
-/// The first process that opened a store. The threads of its states and functions are not in a process forked later.
+/// The first process that opened a store. Its state and function threads do not survive a fork.
 static OPENED_BY: AtomicU32 = AtomicU32::new(0);
 
-/// Opens the store in a folder, or creates one with so many shards.
+/// Opens the store in a directory, or creates one with the given shard count.
 #[pyfunction]
-#[pyo3(signature = (folder, shards, event_loop))]
+#[pyo3(signature = (directory, shards, event_loop))]
 pub fn open(
     py: Python<'_>,
-    folder: PathBuf,
+    directory: PathBuf,
     shards: u16,
     event_loop: Loop<'_, '_>,
 ) -> PyResult<Py<PyAny>> {
     let here = std::process::id();
     let first = OPENED_BY.compare_exchange(0, here, Ordering::Relaxed, Ordering::Relaxed);
     if first.is_err_and(|first| first != here) {
-        let text = "the process was forked after a store was opened: a process that multiprocessing starts by \
-                    \"spawn\" can open one";
+        let text = "the process was forked after a store was opened: a process that \
+            multiprocessing starts by \"spawn\" can open one";
         return Err(Failure::new("OpenError", text).into_error(py));
     }
-    run(py, event_loop, async move { Ok(client(Connection::open(folder, shards).await?)) })
+    run(py, event_loop, async move { Ok(client(Connection::open(directory, shards).await?)) })
 }
 
 fn client(connection: Connection) -> Answer {
@@ -163,9 +163,8 @@ impl Client {
         event_loop: Loop<'_, '_>,
     ) -> PyResult<Py<PyAny>> {
         let (connection, prefix) = (self.connection.get(py)?.clone(), bytes_of(prefix)?);
-        let (reverse, keys_only, one_moment) = flags;
-        let options =
-            ScanOptions { limit, reverse, keys_only, one_moment, ..ScanOptions::default() };
+        let (reverse, keys_only, snapshot) = flags;
+        let options = ScanOptions { limit, reverse, keys_only, snapshot, ..ScanOptions::default() };
         run(py, event_loop, async move {
             let scan = Stream::scan(connection, prefix, options).await?;
             Ok(answer(move |py| Ok(Py::new(py, Scan::new(scan))?.into_any())))
@@ -276,7 +275,8 @@ impl Client {
         self.find(component, function).is_some()
     }
 
-    /// Calls a function. `how`: `call`, `across`, `dry-run`, or `query` with the age of the state in seconds.
+    /// Calls a function. `how` is `call`, `across`, `dry-run`, or `query` with a maximum staleness
+    /// in seconds.
     #[allow(clippy::too_many_arguments, reason = "the classes of the package name them")]
     fn call(
         &self,
@@ -296,7 +296,7 @@ impl Client {
         let args = arguments(&signature, args)?;
         let kind = match &*how.0 {
             "query" => CallKind::Query(how.1.map(seconds).transpose()?),
-            "across" => CallKind::CallAcross,
+            "across" => CallKind::CrossShardCall,
             "dry-run" => CallKind::DryRun,
             _ => CallKind::Call,
         };
@@ -324,7 +324,7 @@ impl Client {
                 }
                 Err(error) => {
                     if ["Refused", "NotFound"].contains(&error.name) {
-                        // The name may mean another component by now, with other types.
+                        // The alias may now point to a component with different types.
                         manifests.lock().unwrap_or_else(PoisonError::into_inner).remove(&component);
                     }
                     Err(error.into())
@@ -335,7 +335,7 @@ impl Client {
 }
 
 impl Client {
-    /// Returns a function of a component by its name, in WIT's or Python's spelling, as the component was seen last.
+    /// Looks up a function in the cached manifest by its WIT or Python name.
     fn find(&self, component: &str, function: &str) -> Option<FunctionSignature> {
         let known = self.manifests.lock().unwrap_or_else(PoisonError::into_inner);
         let is_it =
@@ -344,7 +344,7 @@ impl Client {
     }
 }
 
-/// Reads the time for which a key stays.
+/// Converts a TTL or a lease to an expiry.
 pub fn expiry_of(py: Python<'_>, (ttl, lease): (Option<f64>, Option<String>)) -> PyResult<Expiry> {
     match (ttl, lease) {
         (None, None) => Ok(Expiry::Never),
@@ -360,7 +360,7 @@ fn read_lease(py: Python<'_>, text: &str) -> PyResult<aspen_client::Lease> {
     lease(text).map_err(|error| Failure::from(error).into_error(py))
 }
 
-/// Makes `bytes`.
+/// Creates a `bytes` object.
 pub fn to_bytes(py: Python<'_>, bytes: &[u8]) -> Py<PyAny> {
     PyBytes::new(py, bytes).into_any().unbind()
 }

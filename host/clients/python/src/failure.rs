@@ -1,4 +1,4 @@
-//! Errors as exceptions of `aspen.errors`.
+//! Converts errors to the exceptions in `aspen.errors`.
 
 use aspen_bindings::Detail;
 use pyo3::prelude::*;
@@ -6,10 +6,10 @@ use pyo3::types::{PyBytes, PyDict, PyList};
 
 use crate::run::Answer;
 
-/// An exception that is not raised yet.
+/// An exception that has not been raised yet.
 pub struct Failure {
     error: aspen_bindings::Failure,
-    /// Of `FunctionError`: what the function returned.
+    /// The function's error value, for a `FunctionError`.
     value: Option<Answer>,
 }
 
@@ -30,7 +30,7 @@ impl Failure {
         Failure { value: Some(value), ..Failure::new("FunctionError", message) }
     }
 
-    /// Makes the exception.
+    /// Creates the exception.
     pub fn into_error(self, py: Python<'_>) -> PyErr {
         let make = || {
             let class = py.import("aspen.errors")?.getattr(self.error.name)?;

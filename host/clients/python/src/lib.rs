@@ -1,8 +1,9 @@
-//! The Rust half of the Python package `aspen`; the other half, in `python/aspen`, has the classes that programs see.
+//! The native part of the `aspen` Python package. The public classes are in `python/aspen`.
 //!
-//! Each operation is one future. It runs on threads of this library and is either waited for, with the interpreter free and
-//! signals heard, or becomes a future of asyncio. Promises that no operation of a process outlives its interpreter, and that
-//! a client is refused in a process that was forked after it connected.
+//! Each operation is a future that runs on this library's threads. The caller either blocks on it,
+//! with the GIL released and signals handled, or gets an asyncio future. Guarantees that no
+//! operation outlives the interpreter, and that using a client inherited through a fork is an
+//! error.
 
 mod failure;
 mod run;

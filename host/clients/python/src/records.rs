@@ -1,4 +1,4 @@
-//! Keys, records and changes as objects of `aspen.types`.
+//! Converts keys, records and changes to `aspen.types` objects.
 
 use aspen_client::{
     Change, ChangeSet, DryRun, Image, Item, Key, LeaseId, Record, Version, WriteOp,
@@ -7,7 +7,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyByteArray, PyBytes, PyList, PyMemoryView, PyString};
 
-/// Reads a key or a value: `str` stands for its UTF-8.
+/// Reads a key or a value. A `str` is encoded as UTF-8.
 pub fn bytes_of(object: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     if let Ok(text) = object.cast::<PyString>() {
         return Ok(text.to_str()?.as_bytes().to_vec());
@@ -32,7 +32,7 @@ pub fn binary(object: &Bound<'_, PyAny>) -> PyResult<Option<Vec<u8>>> {
     Ok(object.cast::<PyByteArray>().ok().map(|bytes| bytes.to_vec()))
 }
 
-/// Makes an object of a class in `aspen.types`.
+/// Instantiates a class from `aspen.types`.
 pub fn make<'py, A>(py: Python<'py>, class: &str, fields: A) -> PyResult<Bound<'py, PyAny>>
 where
     A: pyo3::call::PyCallArgs<'py>,
@@ -44,7 +44,7 @@ fn lease_name(lease: LeaseId) -> Option<String> {
     (lease != LeaseId::NONE).then(|| lease.to_string())
 }
 
-/// Makes a `Record`.
+/// Creates a `Record`.
 pub fn record<'py>(py: Python<'py>, record: &Record) -> PyResult<Bound<'py, PyAny>> {
     image(py, &Image::from(record))
 }
@@ -55,7 +55,7 @@ fn image<'py>(py: Python<'py>, image: &Image) -> PyResult<Bound<'py, PyAny>> {
     make(py, "Record", (value, version, created, image.mod_revision.get(), lease_name(image.lease)))
 }
 
-/// Makes a list of `Item`.
+/// Creates a list of `Item`.
 pub fn items(py: Python<'_>, items: &[Item]) -> PyResult<Py<PyAny>> {
     let item = |item: &Item| {
         make(py, "Item", (PyBytes::new(py, item.key.as_bytes()), record(py, &item.record)?))
@@ -64,7 +64,7 @@ pub fn items(py: Python<'_>, items: &[Item]) -> PyResult<Py<PyAny>> {
     Ok(PyList::new(py, items)?.into_any().unbind())
 }
 
-/// Makes a `ChangeSet`.
+/// Creates a `ChangeSet`.
 pub fn change_set(py: Python<'_>, set: &ChangeSet) -> PyResult<Py<PyAny>> {
     let side = |side: &Option<Image>| side.as_ref().map(|it| image(py, it)).transpose();
     let change = |change: &Change| {
@@ -77,7 +77,7 @@ pub fn change_set(py: Python<'_>, set: &ChangeSet) -> PyResult<Py<PyAny>> {
     Ok(made.unbind())
 }
 
-/// Makes a `DryRun` with the value that the function returned.
+/// Creates a `DryRun` with the function's return value.
 pub fn dry_run<'py>(
     py: Python<'py>,
     value: Bound<'py, PyAny>,

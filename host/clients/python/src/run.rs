@@ -1,8 +1,9 @@
-//! Running futures for Python: waited for, or as futures of asyncio.
+//! Runs futures for Python, either blocking or as asyncio futures.
 //!
-//! A future of asyncio is done on the thread of its event loop. Results that come together are handed over in one wake-up,
-//! which takes a third of the time that one wake-up for each would. Promises that a signal interrupts a wait, and that a result
-//! for a loop which is closed is dropped. Cancelling a future of asyncio aborts its operation.
+//! An asyncio future is completed on its event loop's thread. Results that arrive together share
+//! one wakeup, which takes a third of the time of separate wakeups. Guarantees that a signal
+//! interrupts a blocking wait, and that results for a closed loop are dropped. Canceling an asyncio
+//! future aborts its operation.
 
 use std::future::Future;
 use std::mem;
@@ -16,25 +17,26 @@ use tokio_real::task::AbortHandle;
 
 use crate::failure::Failure;
 
-/// A result that becomes an object of Python where the interpreter can be used.
+/// A result that is converted to a Python object once the interpreter is available.
 pub type Answer = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send>;
 
-/// Returns an answer that is made of this.
+/// Wraps a conversion closure in an `Answer`.
 pub fn answer(
     make: impl for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send + 'static,
 ) -> Answer {
     Box::new(make)
 }
 
-/// The interval at which a wait looks for signals, such as Ctrl-C.
+/// The interval at which a blocking wait checks for signals such as Ctrl-C.
 const SIGNALS_EVERY: Duration = Duration::from_millis(50);
 
-/// The time that operations have to end when the interpreter does.
+/// How long operations have to stop when the interpreter exits.
 const END_WAIT: Duration = Duration::from_millis(500);
 
-/// An object that lives in the process that made it: a forked process has none of its threads and connections.
+/// An object tied to the process that created it. Its threads and connections do not survive a
+/// fork.
 pub struct ProcessLocal<T> {
-    /// Always there, until it is dropped.
+    /// Always `Some` until dropped.
     object: Option<T>,
     process: u32,
 }
@@ -49,10 +51,10 @@ impl<T> ProcessLocal<T> {
         self.object.as_ref().filter(|_| self.process == std::process::id())
     }
 
-    /// Returns the object, or the error of a forked process.
+    /// Returns the object, or an error in a forked process.
     pub fn get(&self, py: Python<'_>) -> PyResult<&T> {
         let text =
-            "the process was forked after the client connected: connect anew in the new process";
+            "the process was forked after the client connected: reconnect in the new process";
         self.here().ok_or_else(|| Failure::new("Closed", text).into_error(py))
     }
 }
@@ -60,7 +62,7 @@ impl<T> ProcessLocal<T> {
 impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if self.process != std::process::id() {
-            // Its threads are not here to end it.
+            // The threads needed to shut it down do not exist in this process.
             mem::forget(self.object.take());
         }
     }
@@ -71,9 +73,9 @@ static THREADS: Mutex<Threads> = Mutex::new(Threads::None);
 
 enum Threads {
     None,
-    /// Those of the process with this id: a forked process has none of them.
+    /// The runtime of the process with this id. It is unusable after a fork.
     Of(u32, Runtime),
-    /// The interpreter ends.
+    /// The interpreter is exiting.
     Ended,
 }
 
@@ -81,7 +83,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns a way to the threads of this process, which begin with the first use.
+/// Returns a handle to this process's runtime, starting it on first use.
 fn threads(py: Python<'_>) -> PyResult<Handle> {
     let mut threads = lock(&THREADS);
     if let Threads::Of(process, runtime) = &*threads
@@ -95,12 +97,12 @@ fn threads(py: Python<'_>) -> PyResult<Handle> {
     let runtime =
         Builder::new_multi_thread().worker_threads(2).enable_all().thread_name("aspen").build()?;
     let handle = runtime.handle().clone();
-    // The threads of the parent process are not here, and nobody can wait for them.
+    // The parent's threads do not exist here, so they cannot be joined.
     mem::forget(mem::replace(&mut *threads, Threads::Of(std::process::id(), runtime)));
     Ok(handle)
 }
 
-/// Ends all operations, before the interpreter ends: `atexit` calls this.
+/// Stops all operations before the interpreter exits. Called by `atexit`.
 #[pyfunction]
 pub fn end(py: Python<'_>) {
     let before = mem::replace(&mut *lock(&THREADS), Threads::Ended);
@@ -118,7 +120,7 @@ pub fn running_tasks(py: Python<'_>) -> PyResult<usize> {
     Ok(threads(py)?.metrics().num_alive_tasks())
 }
 
-/// Runs `work`. Without an event loop: returns the result. With one: returns a future of asyncio.
+/// Runs `work`. Returns an asyncio future if given an event loop, and the result otherwise.
 pub fn run<F>(
     py: Python<'_>,
     event_loop: Option<&Bound<'_, EventLoop>>,
@@ -140,7 +142,7 @@ where
 {
     let (sender, mut receiver) = mpsc::channel();
     let task = threads.spawn(async move {
-        // Nobody listens after an interrupt.
+        // The receiver is gone after an interrupt.
         let _ = sender.send(work.await);
     });
     loop {
@@ -166,14 +168,14 @@ fn finish(py: Python<'_>, done: Result<Answer, Failure>) -> PyResult<Py<PyAny>> 
     }
 }
 
-/// An event loop of asyncio, with the results that wait for it.
+/// An asyncio event loop and its pending results.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct EventLoop {
     event_loop: Py<PyAny>,
     done: Mutex<Vec<Completion>>,
 }
 
-/// A future of asyncio and its result.
+/// An asyncio future and its result.
 type Completion = (Py<PyAny>, Result<Answer, Failure>);
 
 #[pymethods]
@@ -187,7 +189,7 @@ impl EventLoop {
     fn drain(&self, py: Python<'_>) -> PyResult<()> {
         let done = mem::take(&mut *lock(&self.done));
         for (future, result) in done {
-            // It was cancelled.
+            // It was canceled.
             if future.call_method0(py, "done")?.extract::<bool>(py)? {
                 continue;
             }
@@ -216,7 +218,7 @@ impl EventLoop {
                 done.len() == 1
             };
             if is_first {
-                // `None`: the interpreter ends.
+                // `None` means that the interpreter is exiting.
                 let _ = Python::try_attach(|py| wake(py, &this));
             }
         });
@@ -225,7 +227,7 @@ impl EventLoop {
     }
 }
 
-/// The done callback of a future of asyncio: aborts the task of a future that was cancelled.
+/// The done callback of an asyncio future. Aborts the task if the future was canceled.
 #[pyclass(frozen, module = "aspen._aspen")]
 struct AbortTask(AbortHandle);
 
@@ -243,7 +245,7 @@ fn wake(py: Python<'_>, this: &Py<EventLoop>) {
         this.get().event_loop.call_method1(py, "call_soon_threadsafe", (drain,))
     };
     if call().is_err() {
-        // The loop is closed: nobody waits.
+        // The loop is closed, so nothing is waiting.
         drop(mem::take(&mut *lock(&this.get().done)));
     }
 }

@@ -1,4 +1,4 @@
-//! Scans and watches: objects that give one page, or one change set, after the other.
+//! Scans and watches, which yield one page or change set at a time.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio_real::sync::Mutex;
 use crate::records::{change_set, items};
 use crate::run::{EventLoop, ProcessLocal, answer, run};
 
-/// A scan under way.
+/// An open scan.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct Scan(ProcessLocal<Arc<Stream<aspen_client::Scan>>>);
 
@@ -22,7 +22,7 @@ impl Scan {
 
 #[pymethods]
 impl Scan {
-    /// Gives the next items; `None` at the end.
+    /// Returns the next items, or `None` at the end.
     fn next_page(
         &self,
         py: Python<'_>,
@@ -43,13 +43,13 @@ impl Scan {
     }
 }
 
-/// A watch under way.
+/// An open watch.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct Watch(ProcessLocal<Arc<WatchState>>);
 
 struct WatchState {
     stream: Stream<aspen_client::Watch>,
-    /// The last change set and its token, kept because the wait for it may have been cancelled.
+    /// The last change set and its token, kept in case the wait for it was canceled.
     last: Mutex<Option<(Arc<ChangeSet>, String)>>,
 }
 
@@ -84,7 +84,7 @@ impl Watch {
         })
     }
 
-    /// Ends the watch and a pending wait.
+    /// Closes the watch and cancels any pending wait.
     fn close(&self) {
         if let Some(watch) = self.0.here() {
             watch.stream.close();

@@ -1,4 +1,4 @@
-//! Transactions whose work is a function of Python, of which the package runs the attempts; and those in one chain.
+//! Callback transactions, whose retry loop runs in Python, and builder transactions.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::run::{EventLoop, ProcessLocal, answer, run};
 
 type Loop<'a, 'py> = Option<&'a Bound<'py, EventLoop>>;
 
-/// The attempts at a transaction.
+/// A transaction's retry state.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct Attempts(ProcessLocal<Arc<Mutex<aspen_client::Attempts>>>);
 
@@ -37,8 +37,9 @@ impl Attempts {
         })
     }
 
-    /// Ends an attempt; `has_failed`: its work raised an exception. Gives the revision of the commit; `None`: what was read
-    /// has changed, and another attempt is due; 0 if the exception counts.
+    /// Finishes an attempt; `has_failed` means that the callback raised. Returns the commit
+    /// revision, `None` if its reads were invalidated and it must be retried, or 0 if the exception
+    /// should propagate.
     fn end(
         &self,
         py: Python<'_>,
@@ -118,7 +119,7 @@ impl Transaction {
     }
 }
 
-/// A transaction in one chain.
+/// A transaction builder.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct Chain(ProcessLocal<Arc<aspen_bindings::Chain>>);
 
@@ -130,7 +131,7 @@ impl Chain {
 
 #[pymethods]
 impl Chain {
-    /// Expects a version of a key, or a mod revision; neither: that the key does not exist.
+    /// Expects a key's version or mod revision. If neither is given, expects the key to be absent.
     fn read(
         &self,
         py: Python<'_>,

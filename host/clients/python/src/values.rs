@@ -1,17 +1,18 @@
-//! Values of functions: from Python by the type that the function takes, and back.
+//! Type-directed conversion between Python objects and function values.
 //!
 //! ```text
-//! integers, floats   int, float: within the range of the type; a bool is no number
-//! string, char       str               list<u8>     bytes, bytearray or memoryview; back: bytes
-//! list, tuple        any ordered iterable; back: list, tuple
-//! record             mapping or object with the fields; back: dict. `a-b` is written `a_b`
-//! variant            (case, value), or the case alone if it has no value
+//! integers, floats   int, float: must be in range; bool is not accepted
+//! string, char       str
+//! list<u8>           bytes, bytearray or memoryview; returned as bytes
+//! list, tuple        any ordered iterable; returned as list, tuple
+//! record             mapping or object with the fields; returned as dict. `a-b` becomes `a_b`
+//! variant            (case, value), or just the case if it has no value
 //! enum, flags        str, set of str
-//! option             the value or None; inside of another option: Some(value)
+//! option             the value or None; Some(value) when nested in another option
 //! result             Ok(value) or Err(value)
 //! ```
 //!
-//! Promises that no integer loses bits, and that an error names the place of the value.
+//! Guarantees that integers are never truncated, and that errors include the path to the value.
 
 use aspen_core::function::{Field, FunctionSignature, Type};
 use aspen_core::val::Val;
@@ -40,7 +41,7 @@ pub fn arguments(signature: &FunctionSignature, given: &Bound<'_, PyTuple>) -> P
     signature.params.iter().zip(given.iter()).map(read).collect()
 }
 
-/// Adds the place to an error.
+/// Adds the path to an error.
 fn inside(place: &str, error: PyErr, py: Python<'_>) -> PyErr {
     let text = format!("{place}: {}", error.value(py));
     match error.is_instance_of::<PyOverflowError>(py) {
@@ -120,12 +121,12 @@ fn float(object: &Object<'_>) -> PyResult<f64> {
     Ok(if number.is_nan() { f64::NAN } else { number })
 }
 
-/// Reads an `f32`. A number beyond its range would be infinite: it is refused.
+/// Reads an `f32`. Out-of-range numbers are rejected rather than rounded to infinity.
 fn single(object: &Object<'_>) -> PyResult<f32> {
     let double = float(object)?;
     let single = double as f32;
     if single.is_infinite() && double.is_finite() {
-        return Err(PyOverflowError::new_err(format!("{double} is no f32")));
+        return Err(PyOverflowError::new_err(format!("{double} is not an f32")));
     }
     Ok(if single.is_nan() { f32::NAN } else { single })
 }
@@ -141,7 +142,7 @@ fn bytes(object: &Object<'_>) -> PyResult<Vec<u8>> {
     binary(object)?.map_or_else(|| wrong(object, "bytes"), Ok)
 }
 
-/// Reads the elements of a sequence; `count` of them if it is given.
+/// Reads the elements of a sequence, which must have length `count` if given.
 fn each<'a>(
     object: &Object<'_>,
     of: impl Fn(usize) -> (String, &'a Type),
@@ -171,7 +172,7 @@ fn each<'a>(
     elements.iter().enumerate().map(element).collect()
 }
 
-/// Returns a name of WIT as Python writes it.
+/// Converts a WIT name to its Python spelling.
 fn python_name(name: &str) -> String {
     name.replace('-', "_")
 }
@@ -249,7 +250,7 @@ fn option(object: &Object<'_>, inner: &Type) -> PyResult<Val> {
     }
     let value = match (inner, boxed(object, "Some")?) {
         (_, Some(value)) => value,
-        // None inside of it would be the outer None.
+        // An inner None would be indistinguishable from the outer None.
         (Type::Option(_), None) => return wrong(object, "Some(value) or None"),
         (_, None) => object.clone(),
     };
@@ -279,7 +280,7 @@ fn flag_set(object: &Object<'_>, flags: &[String]) -> PyResult<Val> {
     Ok(Val::Flags(flags.iter().filter(|flag| set.contains(flag)).cloned().collect()))
 }
 
-/// Makes an object of a value; `ty` is its type.
+/// Converts a value of type `ty` to a Python object.
 pub fn write<'py>(py: Python<'py>, value: &Val, ty: Option<&Type>) -> PyResult<Object<'py>> {
     Ok(match value {
         Val::Bool(it) => PyBool::new(py, *it).to_owned().into_any(),
@@ -362,7 +363,7 @@ fn write_result<'py>(
     make(py, class, (maybe(py, value.as_deref(), of)?,))
 }
 
-/// Makes an object of a value that may be absent.
+/// Converts an optional value to a Python object.
 pub fn maybe<'py>(
     py: Python<'py>,
     value: Option<&Val>,

@@ -1,6 +1,6 @@
 """The package against a real cluster, whose ticket is in ``ASPEN_CONNECT``.
 
-The components `bank` and `echo` are uploaded there, and are files in the folder ``ASPEN_COMPONENTS``. Run by the tests of the
+The components `bank` and `echo` are uploaded there, and are files in the directory ``ASPEN_COMPONENTS``. Run by the tests of the
 program `aspen`.
 """
 
@@ -476,7 +476,7 @@ class Cancellation(unittest.IsolatedAsyncioTestCase):
         tracebacks = []
         # A shard holds 16 views at a time.
         for _ in range(20):
-            scan = self.client.scan("views/", one_moment=True)
+            scan = self.client.scan("views/", snapshot=True)
             await anext(scan)
             try:
                 await scan.athrow(asyncio.CancelledError())
@@ -495,7 +495,7 @@ class Processes(unittest.TestCase):
         pipe = subprocess.PIPE
         return subprocess.Popen([sys.executable, "-c", text], stdout=pipe, stderr=pipe, text=True)
 
-    def test_forked_process_is_told_to_connect_anew(self) -> None:
+    def test_forked_process_must_reconnect(self) -> None:
         text = """
 import aspen, os
 client = aspen.connect(os.environ["ASPEN_CONNECT"])

@@ -1,4 +1,4 @@
-"""The store inside of a process: no cluster is needed. The component `bank` is a file in the folder ``ASPEN_COMPONENTS``."""
+"""The store inside of a process: no cluster is needed. The component `bank` is a file in the directory ``ASPEN_COMPONENTS``."""
 
 import asyncio
 import os
@@ -18,12 +18,12 @@ COMPONENTS = os.environ["ASPEN_COMPONENTS"]
 
 class Store(unittest.TestCase):
     def setUp(self) -> None:
-        folder = tempfile.TemporaryDirectory()
-        self.addCleanup(folder.cleanup)
-        self.folder = Path(folder.name) / "data"
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.directory = Path(directory.name) / "data"
 
     def run_python(self, text: str) -> subprocess.CompletedProcess[str]:
-        args = [sys.executable, "-c", text, str(self.folder)]
+        args = [sys.executable, "-c", text, str(self.directory)]
         return subprocess.run(args, capture_output=True, text=True, timeout=60)
 
     def test_store_has_what_it_had_when_it_is_opened_again(self) -> None:
@@ -31,14 +31,14 @@ class Store(unittest.TestCase):
             for n in range(20):
                 t.set(f"n/{n}", str(n))
 
-        with aspen.open(self.folder, shards=3) as client:
+        with aspen.open(self.directory, shards=3) as client:
             client.put("a", "1")
             client.transact(fill)
             with open(os.path.join(COMPONENTS, "bank"), "rb") as file:
                 client.upload("bank", file.read())
             client.call("bank", "open", "ada", 100, key="account/ada")
         self.assertRaises(errors.Closed, client.get, "a")
-        with aspen.open(str(self.folder)) as client:
+        with aspen.open(str(self.directory)) as client:
             record = client.get("a")
             assert record is not None
             self.assertEqual((record.value, record.version), (b"1", 1))
@@ -49,24 +49,24 @@ class Store(unittest.TestCase):
             client.put("{one}b", "2")
             self.assertEqual(next(client.watch("{one}", start="r0")).changes[0].key, b"{one}b")
 
-    def test_folder_that_cannot_be_opened_says_why(self) -> None:
-        self.assertRaises(errors.InvalidRequest, aspen.open, self.folder, shards=257)
-        self.assertRaises(OverflowError, aspen.open, self.folder, shards=-1)
+    def test_directory_that_cannot_be_opened_says_why(self) -> None:
+        self.assertRaises(errors.InvalidRequest, aspen.open, self.directory, shards=257)
+        self.assertRaises(OverflowError, aspen.open, self.directory, shards=-1)
         self.assertRaises(errors.InvalidRequest, aspen.open, "")
-        self.assertFalse(self.folder.exists())
-        with aspen.open(self.folder), self.assertRaisesRegex(errors.OpenError, "is in use"):
-            aspen.open(self.folder)
-        self.assertRaisesRegex(errors.OpenError, "is no folder", aspen.open, self.folder / "node.json")
-        (self.folder / "node.json").write_text("{")
-        with self.assertRaisesRegex(errors.OpenError, "is damaged"):
-            aspen.open(self.folder)
+        self.assertFalse(self.directory.exists())
+        with aspen.open(self.directory), self.assertRaisesRegex(errors.OpenError, "is in use"):
+            aspen.open(self.directory)
+        self.assertRaisesRegex(errors.OpenError, "is not a directory", aspen.open, self.directory / "node.json")
+        (self.directory / "node.json").write_text("{")
+        with self.assertRaisesRegex(errors.OpenError, "is corrupt"):
+            aspen.open(self.directory)
 
     def test_process_that_dies_or_forgets_to_close_loses_nothing(self) -> None:
         begin = "import aspen, os, sys\nclient = aspen.open(sys.argv[1])\n"
         for name, end in [("killed", "os.kill(os.getpid(), 9)"), ("ended", "print('done')")]:
             done = self.run_python(f"{begin}client.put({name!r}, '1')\n{end}")
             self.assertEqual((done.returncode, done.stderr), (-9 if name == "killed" else 0, ""))
-            with aspen.open(self.folder) as client:
+            with aspen.open(self.directory) as client:
                 self.assertIsNotNone(client.get(name))
 
     def test_forked_process_leaves_the_store_alone(self) -> None:
@@ -92,7 +92,7 @@ print(client.put("a", "2").version)
         self.assertEqual((done.stdout, done.stderr), ("closed\nTrue\n2\n", ""))
 
     def test_store_that_nobody_holds_closes(self) -> None:
-        aspen.open(self.folder).put("a", "1")
+        aspen.open(self.directory).put("a", "1")
         with self.reopen() as client:
             self.assertIsNotNone(client.get("a"))
 
@@ -101,13 +101,13 @@ print(client.put("a", "2").version)
         end = time.monotonic() + 60
         while True:
             try:
-                return aspen.open(self.folder)
+                return aspen.open(self.directory)
             except errors.OpenError:
                 self.assertLess(time.monotonic(), end)
                 time.sleep(0.01)
 
     def test_watch_keeps_its_store_open(self) -> None:
-        client = aspen.open(self.folder)
+        client = aspen.open(self.directory)
         client.put("a", "1")
         with client.watch("a", start="start") as watch:
             chain = client.transaction()
@@ -118,7 +118,7 @@ print(client.put("a", "2").version)
         self.reopen().close()
 
     def test_store_lives_beside_the_sqlite_of_python(self) -> None:
-        with aspen.open(self.folder) as client, sqlite3.connect(self.folder / "mine.db") as mine:
+        with aspen.open(self.directory) as client, sqlite3.connect(self.directory / "mine.db") as mine:
             mine.execute("CREATE TABLE t (k)")
             for n in range(50):
                 mine.execute("INSERT INTO t VALUES (?)", (n,))
@@ -129,13 +129,13 @@ print(client.put("a", "2").version)
 
 class Asyncio(unittest.IsolatedAsyncioTestCase):
     async def test_store_is_opened_for_asyncio(self) -> None:
-        with tempfile.TemporaryDirectory() as folder:
-            async with await aspen.open_async(folder) as client:
+        with tempfile.TemporaryDirectory() as directory:
+            async with await aspen.open_async(directory) as client:
                 self.assertEqual((await client.put("a", "1")).version, 1)
 
     async def test_close_ends_a_waiting_watch_even_if_it_is_cancelled(self) -> None:
-        with tempfile.TemporaryDirectory() as folder:
-            client = await aspen.open_async(folder)
+        with tempfile.TemporaryDirectory() as directory:
+            client = await aspen.open_async(directory)
             waiting = asyncio.ensure_future(anext(await client.watch("quiet")))
             closing = asyncio.ensure_future(client.close())
             with self.assertRaises(errors.Closed):
@@ -143,7 +143,7 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             closing.cancel()
             # Returns only when the directory is free.
             await client.close()
-            await (await aspen.open_async(folder)).close()
+            await (await aspen.open_async(directory)).close()
 
 
 if __name__ == "__main__":

@@ -1,69 +1,71 @@
-//! The events of the audit log: who asked for what, when, and from where.
+//! Audit log events: who requested what, when, and from where.
 //!
-//! Leaves out which requests are events (`audited.rs`), and their storage (`aspen-node`).
+//! Out of scope: which requests are audited (`audited.rs`), and storage (`aspen-node`).
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, Timestamp};
 use crate::key::KeyRange;
 
-/// The prefix under which scans and watches show the audit log: `_aspen/audit/KIND/NUMBER`, with an event as JSON.
+/// The prefix that exposes the audit log to scans and watches. Keys are `_aspen/audit/KIND/NUMBER`
+/// and values are JSON events.
 pub const AUDIT_PREFIX: &str = "_aspen/audit/";
 
-/// Returns true if a range lies inside of [`AUDIT_PREFIX`]. A wider range has no events.
+/// Returns true if a range is within [`AUDIT_PREFIX`]. Wider ranges do not include events.
 pub fn is_audit_range(range: &KeyRange) -> bool {
     range.start.starts_with(AUDIT_PREFIX.as_bytes())
         && range.end.as_ref().is_some_and(|end| range.start <= *end)
         && range.end <= KeyRange::prefix(AUDIT_PREFIX).end
 }
 
-/// A kind of events. Each kind has its own numbers and retention, so a flood of one kind displaces no other.
+/// An event category. Each has its own numbering and retention, so a flood in one cannot evict the
+/// others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AuditKind {
-    /// A client asked for a change of rights, members or limits, and had the permission.
+    /// An authorized request to change permissions, membership or limits.
     Change,
     /// A principal lacked a permission.
     Denial,
     /// An unknown key tried to connect.
-    Stranger,
-    /// A client asked for a change of a name or a schedule, and had the permission.
+    Unauthenticated,
+    /// An authorized request to change an alias or a schedule.
     Deploy,
 }
 
-/// An event of the audit log.
+/// An audit log event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEvent {
-    /// By the clock of the node.
+    /// The time according to the node's clock.
     pub time: Timestamp,
-    /// The node that was asked.
+    /// The node that received the request.
     pub node: NodeId,
-    /// The principal, by its name at that time; or the key, if no principal has the key.
+    /// The principal's name at the time, or the key if it has no principal.
     pub by: String,
-    /// The IP address from which the connection began; `None` without a socket.
+    /// The connection's initial source IP address; `None` without a socket.
     pub from: Option<String>,
-    /// The change or the refusal in words, cut near [`crate::limits::ACCESS_EVENT_BYTES_MAX`].
+    /// A description, truncated to about [`crate::limits::ACCESS_EVENT_BYTES_MAX`].
     pub what: String,
-    /// The number of equal refusals that the event stands for; 1 for a change.
+    /// The number of identical denials that this event represents; 1 for a change.
     pub count: u64,
 }
 
 impl AuditKind {
     pub const ALL: [AuditKind; 4] =
-        [AuditKind::Change, AuditKind::Deploy, AuditKind::Denial, AuditKind::Stranger];
+        [AuditKind::Change, AuditKind::Deploy, AuditKind::Denial, AuditKind::Unauthenticated];
 
-    /// Returns the kind as a word. Stored keys have the word.
+    /// Returns the kind's name, as used in stored keys.
     pub fn as_str(self) -> &'static str {
         match self {
             AuditKind::Change => "change",
             AuditKind::Deploy => "deploy",
             AuditKind::Denial => "denial",
-            AuditKind::Stranger => "stranger",
+            AuditKind::Unauthenticated => "unauthenticated",
         }
     }
 }
 
 impl AuditEvent {
-    /// Returns true if the same client asked for the same from the same address.
+    /// Returns true if both events have the same client, request and address.
     pub fn is_like(&self, other: &AuditEvent) -> bool {
         (&self.by, &self.from, &self.what) == (&other.by, &other.from, &other.what)
     }

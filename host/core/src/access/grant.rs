@@ -1,6 +1,6 @@
-//! [`Grant`]: the permissions of one client, and the questions that a node has about them.
+//! [`Grant`]: one client's permissions, and the checks that a node performs on them.
 //!
-//! Promises that an answer of no names the narrowest permission that would do.
+//! Guarantees that a denial names the narrowest sufficient permission.
 
 use crate::access::permission::{Permission, RunMode, check_names};
 use crate::access::share::Tenant;
@@ -11,19 +11,19 @@ use crate::key::{Key, KeyRange, Pattern};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     permissions: Vec<Permission>,
-    /// The time from which on the grant is over.
+    /// The time at which the grant expires.
     pub until: Option<Timestamp>,
-    /// The units of work that the client may ask of each node in a second; `None`: any number.
+    /// The client's limit in work units per second per node; `None` means unlimited.
     pub budget: Option<u32>,
 }
 
 impl Grant {
-    /// Returns a grant of everything, for ever.
+    /// Returns an unrestricted grant that never expires.
     pub fn admin() -> Grant {
         Grant::new([Permission::Admin], None)
     }
 
-    /// Returns a grant of these permissions, until a time.
+    /// Creates a grant with these permissions and expiry time.
     pub fn new(
         permissions: impl IntoIterator<Item = Permission>,
         until: Option<Timestamp>,
@@ -42,12 +42,12 @@ impl Grant {
         Grant { budget, ..self }
     }
 
-    /// Returns true if the grant is over at this time.
+    /// Returns true if the grant has expired at `now`.
     pub fn is_over(&self, now: Timestamp) -> bool {
         self.until.is_some_and(|until| now >= until)
     }
 
-    /// Returns true for a grant of everything.
+    /// Returns true for an administrator's grant.
     pub fn is_admin(&self) -> bool {
         self.permissions.first() == Some(&Permission::Admin)
     }
@@ -57,7 +57,7 @@ impl Grant {
         self.permissions.iter().any(|held| matches!(held, Permission::Join(_)))
     }
 
-    /// Returns true if the grant has a permission, by itself or as a part of a wider one.
+    /// Returns true if the grant has a permission, directly or through a broader one.
     pub fn allows(&self, wanted: &Permission) -> bool {
         self.permissions.iter().any(|held| held.includes(wanted))
     }
@@ -72,7 +72,7 @@ impl Grant {
         self.must(Permission::Read(Pattern::of_key(key)))
     }
 
-    /// Fails unless the client may read every key of a range, by one permission.
+    /// Fails unless a single permission allows reading the whole range.
     pub fn read_range(&self, range: &KeyRange) -> Result<(), Permission> {
         self.must(Permission::Read(Pattern::around(range)))
     }
@@ -128,8 +128,8 @@ impl Grant {
         tenant
     }
 
-    /// Returns true if the text of `keys` is no secret to the client: it may read or write these
-    /// keys, or the text is a prefix of one of its own permissions.
+    /// Returns true if `keys` can be revealed to the client: it may read or write them, or the
+    /// pattern is a prefix of one of its own permissions.
     pub fn knows(&self, keys: &Pattern) -> bool {
         self.permissions.iter().any(|held| match held {
             Permission::Admin | Permission::Backup => true,
@@ -140,8 +140,9 @@ impl Grant {
         })
     }
 
-    /// Fails unless the client may know the functions of a component: those who may call one of them, upload the component,
-    /// or see the figures of functions. A client that knows a hash has seen the component somewhere.
+    /// Fails unless the client may list a component's functions, which requires permission to call
+    /// one of them, upload the component, or view function metrics. A client that knows a hash has
+    /// already seen the component.
     pub fn describe(&self, component: &ComponentRef) -> Result<(), Permission> {
         let name = component.name().map(|name| Pattern::of_name(name.as_str()));
         let knows = |held: &Permission| match held {
@@ -159,7 +160,7 @@ impl Grant {
         }
     }
 
-    /// Fails unless the client may upload components, or make schedules, under a name.
+    /// Fails unless the client may upload components or create schedules under this name.
     pub fn deploy(&self, name: &Name) -> Result<(), Permission> {
         self.must(Permission::Deploy(Pattern::of_name(name.as_str())))
     }

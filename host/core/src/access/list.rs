@@ -1,7 +1,8 @@
-//! [`AccessList`]: roles, principals, and the changes of both.
+//! [`AccessList`]: roles, principals, and changes to them.
 //!
-//! Promises that a change is whole or refused, and that a list always names the last changes with their author. The list
-//! depends on nothing but the changes and their times. Leaves out the agreement on it (`aspen-node`).
+//! Guarantees that changes are atomic, and that the list records recent changes with their authors.
+//! The list depends only on the changes and their timestamps. Out of scope: replication
+//! (`aspen-node`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,24 +28,24 @@ pub const ACCESS_KEY: &str = "access";
 pub struct AccessList {
     pub roles: BTreeMap<Name, Vec<Permission>>,
     pub principals: BTreeMap<Name, Principal>,
-    /// The keys that functions may touch, by the names of their components.
-    pub reaches: BTreeMap<Pattern, Vec<Pattern>>,
-    /// The last changes, the oldest first; at most [`ACCESS_EVENTS_MAX`].
+    /// Function key scopes, by alias pattern.
+    pub key_scopes: BTreeMap<Pattern, Vec<Pattern>>,
+    /// Recent changes, oldest first; at most [`ACCESS_EVENTS_MAX`].
     pub events: Vec<AccessEvent>,
 }
 
-/// A client's key, and the roles that the key has.
+/// A client's key and its roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Principal {
     pub key: Caller,
     /// The key before the last rotation.
     pub previous: Option<PreviousKey>,
-    /// In order, each once.
+    /// Sorted and deduplicated.
     pub roles: Vec<Name>,
-    /// The time from which on the key is a stranger's; `None`: never.
+    /// The time at which the key expires; `None` means never.
     pub until: Option<Timestamp>,
-    /// The units of work that the key may ask of each node in a second; `None`: any number. A request is a unit, and so
-    /// are 4 KiB in either direction and a million fuel.
+    /// The limit in work units per second per node; `None` means unlimited. One unit is a request,
+    /// 4 KiB in either direction, or a million fuel.
     pub budget: Option<u32>,
 }
 
@@ -52,7 +53,7 @@ pub struct Principal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousKey {
     pub key: Caller,
-    /// The time from which on the key is refused.
+    /// The time at which the key expires.
     pub until: Timestamp,
 }
 
@@ -61,7 +62,7 @@ impl Principal {
         Principal { key, previous: None, roles, until: None, budget: None }
     }
 
-    /// Returns the principal's keys, each with the time from which on it is refused.
+    /// Returns the principal's keys with their expiry times.
     pub fn keys(&self) -> impl Iterator<Item = (Caller, Option<Timestamp>)> {
         let end = |it: PreviousKey| self.until.map_or(it.until, |until| until.min(it.until));
         let previous = self.previous.map(|it| (it.key, Some(end(it))));
@@ -69,45 +70,45 @@ impl Principal {
     }
 }
 
-/// A change of the list, as it is remembered.
+/// A recorded change to the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessEvent {
     pub time: Timestamp,
-    /// The principal that asked for the change, by its name at that time; or its key, if it is none.
+    /// The requesting principal's name at the time, or the key if it has no principal.
     pub by: String,
-    /// The change, as [`AccessChange`] prints it; cut at [`ACCESS_EVENT_BYTES_MAX`].
+    /// The formatted [`AccessChange`], truncated to [`ACCESS_EVENT_BYTES_MAX`].
     pub what: String,
 }
 
-/// A change of the access list.
+/// A change to the access list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessChange {
-    /// Creates a role, or gives it other permissions.
+    /// Creates a role or replaces its permissions.
     SetRole { role: Name, permissions: Vec<Permission> },
-    /// Removes a role that no principal has; one that is gone already is no error.
+    /// Removes an unused role. Succeeds if it does not exist.
     RemoveRole { role: Name },
-    /// Creates a principal, or gives it other roles, another end or another budget.
+    /// Creates a principal, or updates its roles, expiry or budget.
     SetPrincipal {
         principal: Name,
         /// The key of a new principal; `None` for one that exists.
         key: Option<Caller>,
-        /// Empty: the roles that the principal has.
+        /// If empty, the roles are unchanged.
         roles: Vec<Name>,
-        /// The time that the principal lasts from now on, in milliseconds, or for ever; `None`: as before.
+        /// The lifetime from now in milliseconds, or unlimited. `None` leaves it unchanged.
         lasts_ms: Option<Option<u64>>,
-        /// As in [`Principal`]; `None`: as before.
+        /// See [`Principal`]. `None` leaves it unchanged.
         budget: Option<Option<u32>>,
     },
-    /// Removes a principal: its key is a stranger's from then on. One that is gone already is no error.
+    /// Removes a principal and revokes its key. Succeeds if it does not exist.
     RemovePrincipal { principal: Name },
-    /// Lets the functions of these names touch these keys alone; without keys: those of their deployer.
-    SetReach { names: Pattern, keys: Vec<Pattern> },
-    /// Gives a principal a new key. The present key stays valid for `overlap_ms` milliseconds. If
-    /// `key` is the present key, the overlap is only shortened.
+    /// Restricts these aliases' functions to `keys`. If empty, the deployer's scope applies.
+    SetKeyScope { names: Pattern, keys: Vec<Pattern> },
+    /// Gives a principal a new key. The current key remains valid for `overlap_ms` milliseconds. If
+    /// `key` is already current, this only shortens the overlap.
     RotateKey { principal: Name, key: Caller, overlap_ms: u64 },
 }
 
-/// The reasons for which a change of the access list is refused.
+/// An access list change was rejected.
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum AccessError {
     #[snafu(display("role {role}: make it first with `aspen access role {role} PERMISSION...`"))]
@@ -126,7 +127,7 @@ pub enum AccessError {
     /// An invitation is used once per key, so a new key would make it usable again.
     #[snafu(display("{principal} is an invitation: create another with `aspen access invite`"))]
     Invitation { principal: Name },
-    /// Only a rotation changes the key of a name, so nobody gets another's permissions by mistake.
+    /// Only rotation can change a principal's key, so permissions are not reassigned by mistake.
     #[snafu(display(
         "principal {principal} has another key: use `aspen access rotate`, or take another name"
     ))]
@@ -137,10 +138,10 @@ pub enum AccessError {
     BadKey,
     #[snafu(display("a {of} without {lacks} can do nothing: remove it instead"))]
     Nothing { of: &'static str, lacks: &'static str },
-    /// So there is always an administrator left.
+    /// Ensures that at least one administrator remains.
     #[snafu(display("nobody takes their own permissions away: let another administrator do it"))]
     Own,
-    /// Nothing has such a name.
+    /// The pattern cannot match a valid name.
     #[snafu(display("{source}"), context(false))]
     BadNames { source: NameError },
     #[snafu(display("{what} are {count}, limit is {limit}"))]
@@ -150,7 +151,7 @@ pub enum AccessError {
 debug_is_text!(AccessError);
 
 impl AccessList {
-    /// Returns the first list of a cluster: the keys that were let in before have the role `admin`.
+    /// Returns a cluster's initial list, in which previously admitted keys have the `admin` role.
     pub fn founded(keys: impl IntoIterator<Item = Caller>) -> AccessList {
         let admin = Name::new("admin").expect("it is a name");
         let name = |number| match number {
@@ -163,7 +164,7 @@ impl AccessList {
         AccessList {
             principals: (1..).zip(keys).filter_map(principal).collect(),
             roles: [(admin.clone(), vec![Permission::Admin])].into(),
-            reaches: BTreeMap::new(),
+            key_scopes: BTreeMap::new(),
             events: vec![],
         }
     }
@@ -174,11 +175,11 @@ impl AccessList {
         self.principals.iter().find(|(_, principal)| has(principal)).map(|(name, _)| name)
     }
 
-    /// Returns the keys that the functions of a component with this name may touch; `None`: those of its deployer. Of several patterns
-    /// that have the name, each adds its keys.
-    pub fn reach(&self, name: &Name) -> Option<Vec<Pattern>> {
+    /// Returns an alias's key scope, which is the union over all matching patterns. `None` means
+    /// that the deployer's scope applies.
+    pub fn key_scope(&self, name: &Name) -> Option<Vec<Pattern>> {
         let name = Pattern::of_name(name.as_str());
-        let mut all = self.reaches.iter().filter(|(names, _)| names.includes(&name)).peekable();
+        let mut all = self.key_scopes.iter().filter(|(names, _)| names.includes(&name)).peekable();
         all.peek()?;
         Some(all.flat_map(|(_, keys)| keys).cloned().collect())
     }
@@ -189,7 +190,7 @@ impl AccessList {
         Grant::new(held.flatten().cloned(), principal.until).with_budget(principal.budget)
     }
 
-    /// Returns true if a name takes signed components only.
+    /// Returns true if an alias accepts only signed components.
     pub fn demands_signature(&self, name: &Name) -> bool {
         self.signed_names().any(|names| names.includes(&Pattern::of_name(name.as_str())))
     }
@@ -220,17 +221,17 @@ impl AccessList {
             now.is_some_and(|now| now == before && next.grant(now) == self.grant(before))
         };
         !self.principals.iter().all(is_same)
-            || self.reaches != next.reaches
+            || self.key_scopes != next.key_scopes
             || self.signed_names().ne(next.signed_names())
     }
 
-    /// Returns true for a whole list, and false for a part that [`AccessList::only`] returns to a client that is no
-    /// administrator: none of its roles is one with `admin`.
+    /// Returns true for a complete list, and false for the part that [`AccessList::only`] returns
+    /// to a non-administrator, in which no role has `admin`.
     pub fn is_whole(&self) -> bool {
         self.roles.values().any(|permissions| permissions.contains(&Permission::Admin))
     }
 
-    /// Returns the part of the list that is about one principal.
+    /// Returns the part of the list that concerns one principal.
     pub fn only(&self, principal: &Name) -> AccessList {
         let Some(held) = self.principals.get(principal) else { return AccessList::default() };
         let roles = self.roles.iter().filter(|(role, _)| held.roles.contains(role));
@@ -239,8 +240,7 @@ impl AccessList {
         AccessList { roles, principals, ..AccessList::default() }
     }
 
-    /// Makes a change that a client with the key `by` asks for at the time `now`. Returns false if the list has it
-    /// already.
+    /// Applies a change requested by `by` at time `now`. Returns false if it was already in effect.
     pub fn change(
         &mut self,
         change: &AccessChange,
@@ -309,12 +309,12 @@ impl AccessList {
                 ensure!(!next.roles.is_empty(), NothingSnafu { of: "principal", lacks: "roles" });
                 self.principals.insert(principal.clone(), next);
             }
-            AccessChange::SetReach { names, keys } if keys.is_empty() => {
-                self.reaches.remove(names);
+            AccessChange::SetKeyScope { names, keys } if keys.is_empty() => {
+                self.key_scopes.remove(names);
             }
-            AccessChange::SetReach { names, keys } => {
+            AccessChange::SetKeyScope { names, keys } => {
                 check_names(names)?;
-                self.reaches.insert(names.clone(), keys.clone());
+                self.key_scopes.insert(names.clone(), keys.clone());
             }
             AccessChange::RemovePrincipal { principal } => {
                 self.principals.remove(principal);
@@ -354,7 +354,7 @@ impl AccessList {
         Ok(())
     }
 
-    /// Returns the key of a principal that is new or not; `given` is the key that the change names.
+    /// Returns the key of a new or existing principal; `given` is the key in the change.
     fn key_of(&self, principal: &Name, given: Option<Caller>) -> Result<Caller, AccessError> {
         let had = self.principals.get(principal).map(|known| known.key);
         let Some(key) = given else {
@@ -371,13 +371,13 @@ impl AccessList {
 
     fn check(&self) -> Result<(), AccessError> {
         let permissions = self.roles.values().map(Vec::len).max().unwrap_or(0);
-        let reach = self.reaches.values().map(Vec::len).max().unwrap_or(0);
+        let key_scope = self.key_scopes.values().map(Vec::len).max().unwrap_or(0);
         let roles = self.principals.values().map(|principal| principal.roles.len()).max();
         let counts = [
             ("roles", self.roles.len(), ROLES_MAX),
             ("permissions of a role", permissions, PERMISSIONS_MAX),
-            ("patterns of names with a reach", self.reaches.len(), ROLES_MAX),
-            ("patterns of keys in a reach", reach, PERMISSIONS_MAX),
+            ("patterns of names with a key scope", self.key_scopes.len(), ROLES_MAX),
+            ("patterns of keys in a key scope", key_scope, PERMISSIONS_MAX),
             ("principals", self.principals.len(), PRINCIPALS_MAX),
             ("roles of a principal", roles.unwrap_or(0), PRINCIPAL_ROLES_MAX),
         ];
@@ -388,7 +388,7 @@ impl AccessList {
     }
 }
 
-/// Prints the change as a line of the list's memory.
+/// Formats the change as a line in the list's history.
 impl fmt::Display for AccessChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -419,10 +419,10 @@ impl fmt::Display for AccessChange {
             AccessChange::RemovePrincipal { principal } => {
                 write!(f, "principal {principal} removed")
             }
-            AccessChange::SetReach { names, keys } if keys.is_empty() => {
+            AccessChange::SetKeyScope { names, keys } if keys.is_empty() => {
                 write!(f, "functions of {names} may touch what their deployer may touch")
             }
-            AccessChange::SetReach { names, keys } => {
+            AccessChange::SetKeyScope { names, keys } => {
                 write!(f, "functions of {names} may touch {}", spaced(keys))
             }
         }

@@ -1,4 +1,4 @@
-//! [`Permission`]: a thing that a client may do.
+//! [`Permission`]: an action that a client may perform.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,39 +10,41 @@ use crate::error_text::debug_is_text;
 use crate::ids::{Name, NameError};
 use crate::key::{Pattern, PatternError};
 
-/// A thing that a client may do. Serialized as its text.
+/// An action that a client may perform. Serialized as a string.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Permission {
-    /// `admin`: everything but `sign`; also change nodes, limits and the access list.
+    /// `admin`: everything except `sign`, including changes to nodes, limits and the access list.
     Admin,
-    /// `observe`: see the state of nodes, and the figures of functions.
+    /// `observe`: view node status and function metrics.
     Observe,
-    /// `join:KEY`: let one node into the cluster, whose public key has these hex digits. The node may then do everything.
+    /// `join:KEY`: add one node whose public key matches these hex digits. The node then has full
+    /// access.
     Join(Pattern),
-    /// `backup`: read everything that a backup has: all keys, changes, components, schedules and leases.
+    /// `backup`: read everything a backup needs: keys, changes, components, schedules and leases.
     Backup,
-    /// `read:KEYS`: get, scan and watch keys, now and in the past.
+    /// `read:KEYS`: get, scan and watch keys, including historical reads.
     Read(Pattern),
     /// `write:KEYS`: set and remove keys, with a time to live or a lease.
     Write(Pattern),
-    /// `call:COMPONENT:FUNCTION`, and the same with `query` or `dry-run`: run functions by the
-    /// component's name. The functions read and write for their caller, who needs no permission on
-    /// keys. Running a component by its hash takes `admin`, because key scopes belong to names.
+    /// `call:COMPONENT:FUNCTION`, and likewise `query` or `dry-run`: run functions by alias.
+    /// Functions read and write on behalf of the caller, who needs no key permissions. Running a
+    /// component by hash requires `admin`, because key scopes belong to aliases.
     Run { mode: RunMode, component: Pattern, function: Pattern },
-    /// `deploy:NAMES`: upload components under these names, read their logs, and make schedules with these names.
+    /// `deploy:NAMES`: upload components, read their logs, and create schedules under these names.
     Deploy(Pattern),
-    /// `sign:NAMES`: sign components for these names. While a role has this permission, the names take no unsigned component.
+    /// `sign:NAMES`: sign components for these aliases. While any role has this permission, the
+    /// aliases reject unsigned components.
     Sign(Pattern),
 }
 
-/// A way to run a function. None includes another: a function that counts failed attempts relies
+/// A way to run a function. No mode implies another: a function that counts failed attempts relies
 /// on its writes, and only a call commits them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunMode {
     /// `call`: the writes commit.
     Call,
-    /// `query`: on the present state; a function that writes is refused.
+    /// `query`: reads the current state; a function that writes is rejected.
     Query,
     /// `dry-run`: the writes are discarded, or the state is historical.
     DryRun,
@@ -60,27 +62,27 @@ impl RunMode {
     }
 }
 
-/// The reasons for which a text is no [`Permission`].
+/// A string is not a valid [`Permission`].
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum PermissionError {
     #[snafu(display(
-        "{text} is no permission: those are admin, observe, join, backup, read:KEYS, write:KEYS, \
-         call:COMPONENT:FUNCTION (or query, dry-run), deploy:NAMES and sign:NAMES, \
+        "{text} is not a permission: those are admin, observe, join, backup, read:KEYS, \
+         write:KEYS, call:COMPONENT:FUNCTION (or query, dry-run), deploy:NAMES and sign:NAMES, \
          such as read:orders/* or call:shop:sell"
     ))]
     Unknown { text: String },
     #[snafu(display("{source}"))]
     BadPattern { source: PatternError },
-    #[snafu(display("{text} is no public key of a node: that has 64 hexadecimal digits"))]
+    #[snafu(display("{text} is not a public key of a node: that has 64 hexadecimal digits"))]
     BadKey { text: String },
-    /// Nothing has such a name.
+    /// The pattern cannot match a valid name.
     #[snafu(display("{source}"), context(false))]
     BadName { source: NameError },
 }
 
 debug_is_text!(PermissionError);
 
-/// Fails if no name can have the pattern. Functions may have capital letters.
+/// Fails if no valid name can match the pattern. Function names may contain uppercase letters.
 pub fn check_names(names: &Pattern) -> Result<(), NameError> {
     match names.begin() {
         [] => Ok(()),
@@ -134,7 +136,7 @@ impl FromStr for Permission {
         };
         let pattern = || rest.map_or(Ok(Pattern::all()), read);
         if let Some(mode) = RunMode::ALL.into_iter().find(|mode| mode.as_str() == kind) {
-            // A name has no colon.
+            // Names cannot contain a colon.
             let rest = rest.unwrap_or("*");
             let (component, function) = rest.split_once(':').unwrap_or((rest, "*"));
             let (component, function) = (read_names(component)?, read_names(function)?);

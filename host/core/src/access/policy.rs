@@ -15,11 +15,11 @@ use crate::key::Pattern;
 /// The access policy of a cluster. A cluster without an access list has no roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// The roles. A name that a role may sign requires signed components.
+    /// The roles. An alias that a role may sign requires signed components.
     pub roles: BTreeMap<Name, Vec<Permission>>,
-    /// The keys that functions may touch, by the names of their components.
+    /// Function key scopes, by alias pattern.
     pub key_scopes: BTreeMap<Pattern, Vec<Pattern>>,
-    /// The units of work per second and node, by prefix.
+    /// Work units per second per node, by prefix.
     pub budgets: BTreeMap<Pattern, NonZeroU32>,
     /// The principals, for the operator who issues new credentials. Invitations are omitted.
     pub principals: BTreeMap<Name, PrincipalPolicy>,
@@ -31,12 +31,12 @@ pub struct PrincipalPolicy {
     pub roles: Vec<Name>,
     /// The expiry time, if there is one.
     pub until: Option<Timestamp>,
-    /// The units of work per second and node, if they are limited.
+    /// Work units per second per node, if limited.
     pub budget: Option<u32>,
 }
 
 impl Policy {
-    /// Returns the policy of an access list and the budgets of prefixes.
+    /// Builds the policy from an access list and the prefix budgets.
     pub fn new(list: AccessList, budgets: BTreeMap<Pattern, NonZeroU32>) -> Policy {
         let without_keys = |(name, it): (&Name, &Principal)| {
             let Principal { roles, until, budget, .. } = it.clone();
@@ -44,6 +44,6 @@ impl Policy {
         };
         let principals = list.principals.iter().filter(|(_, it)| !list.grant(it).is_invitation());
         let principals = principals.map(without_keys).collect();
-        Policy { roles: list.roles, key_scopes: list.reaches, budgets, principals }
+        Policy { roles: list.roles, key_scopes: list.key_scopes, budgets, principals }
     }
 }

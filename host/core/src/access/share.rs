@@ -71,7 +71,7 @@ impl Ledger {
         }
     }
 
-    /// Returns units that were added before.
+    /// Releases previously added units.
     pub fn remove(&mut self, owner: Owner, units: usize) {
         let Some(held) = self.by_owner.get_mut(&owner) else { return };
         *held -= units;

@@ -1,13 +1,14 @@
-//! [`Signature`]: a publisher's word that a component may run under a name.
+//! [`Signature`]: a publisher's approval for a component to run under an alias.
 //!
-//! The signature is detached, so the hash of the component stays. Leaves out the mathematics (`aspen-net`).
+//! The signature is detached, so the component's hash is unchanged. Out of scope: cryptography
+//! (`aspen-net`).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Caller, ComponentHash, Name};
 
-/// A signature of a component for one name. It holds in every cluster that has the publisher.
+/// A component's signature for one alias. Valid in every cluster that trusts the publisher.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
     pub component: ComponentHash,
@@ -18,7 +19,7 @@ pub struct Signature {
 }
 
 impl Signature {
-    /// Returns the text that is signed. Its first words keep the signature from serving another purpose.
+    /// Returns the message to sign. Its prefix provides domain separation.
     pub fn message(name: &Name, component: ComponentHash) -> String {
         format!("aspen component 1 {name} {component}")
     }

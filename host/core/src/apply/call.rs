@@ -1,4 +1,4 @@
-//! Applying a function call: as a transaction whose writes a guest computes.
+//! Applies a function call as a transaction whose writes the guest computes.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ use crate::refusal::Refusal;
 use crate::state::State;
 use crate::view::HostError;
 
-/// Runs one call, which a client sent or a schedule (`by`) makes.
+/// Runs one call from a client or a schedule (`by`).
 pub fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
@@ -79,7 +79,7 @@ fn cause_of(caller: Caller, component: ComponentHash, call: &Call) -> Cause {
     if call.args.len() > CALL_ARGUMENTS_KEPT_MAX {
         return Cause::Call { caller, component, function };
     }
-    // A copy: the bytes of the call are part of those of a whole batch of entries.
+    // Copy the arguments, because they share a buffer with a whole batch of entries.
     let args = Bytes::copy_from_slice(&call.args);
     Cause::CallWithArguments { caller, component, function, key, args }
 }

@@ -1,12 +1,11 @@
 //! Applying commands on components and aliases.
 //!
-//! Promises that an alias points to a stored component, and that every component has an alias that points to
-//! it or did: a component that no alias mentions any more is removed at once. Leaves out the check that a
-//! component can run: the leader makes it before it proposes the command.
+//! Guarantees that every alias points to a stored component, and that a component is removed as
+//! soon as no alias or alias history references it. Out of scope: validating components, which the
+//! leader does before proposing.
 //!
-//! Upload, point and remove are entries of every shard, which the client proposes one shard after the other.
-//! A call by hash asks the state for the component, because one replica may still have the component
-//! compiled and another not.
+//! The client proposes upload, point and remove on each shard in turn. A call by hash checks that
+//! the component is in the state, because replicas' compilation caches may differ.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use crate::refusal::{Refusal, Resource};
 use crate::state::{CatalogItem, State};
 use crate::view::{Alias, AliasTarget, Canary, HostError};
 
-/// An entry that gives a name a component.
+/// An entry that assigns a component to an alias.
 pub struct Deploy<'a> {
     pub context: &'a Context,
     /// The deployer; `None` for an administrator.
@@ -46,9 +45,9 @@ impl Deploy<'_> {
     }
 }
 
-/// Returns the deployer to record when a stored component gets another name: the tenant that asks,
-/// or else the component's deployer under `source`. Several deployers can have the same component,
-/// so the hash alone does not decide.
+/// Returns the deployer to record when a stored component gets another alias: the requesting
+/// tenant, or else the component's deployer under `source`. The hash is not enough, because
+/// deployers can share a component.
 fn deployer<S: State>(
     state: &S,
     deploy: &Deploy<'_>,
@@ -86,7 +85,7 @@ pub fn store<S: State>(
     name: &Name,
     bytes: &Bytes,
 ) -> Result<Outcome, HostError> {
-    if !has_room(state, name)? {
+    if !has_capacity(state, name)? {
         return Ok(Outcome::Refused(Refusal::TooManyNames));
     }
     let component = ComponentHash::of(bytes);
@@ -119,7 +118,7 @@ pub fn point<S: State>(
     if !exists(state, &component)? {
         return Ok(Outcome::Refused(Refusal::ComponentUnknown));
     }
-    if !has_room(state, name)? {
+    if !has_capacity(state, name)? {
         return Ok(Outcome::Refused(Refusal::TooManyNames));
     }
     if let Some(refusal) = check_share(state, deploy, name, component, None)? {
@@ -134,7 +133,7 @@ pub fn point<S: State>(
     Ok(Outcome::Pointed)
 }
 
-/// Sends a share of an alias's calls to another stored component; `None` ends the share.
+/// Routes a share of an alias's calls to another stored component; `None` removes the canary.
 pub fn canary<S: State>(
     state: &mut S,
     deploy: &Deploy<'_>,
@@ -175,20 +174,19 @@ pub fn remove<S: State>(state: &mut S, name: &Name) -> Result<Outcome, HostError
     Ok(Outcome::NameRemoved { existed: true, components })
 }
 
-/// True if the component is stored. The parts of uploads are rows among the components, but no
-/// components.
+/// True if the component is stored. Upload parts are stored with components but do not count.
 pub fn exists<S: State>(state: &S, component: &ComponentHash) -> Result<bool, HostError> {
     let is_part = state.resident().uploads.parts().any(|part| part == component);
     Ok(!is_part && state.has_component(component)?)
 }
 
 /// True if the alias exists, or one more alias fits.
-fn has_room<S: State>(state: &S, name: &Name) -> Result<bool, HostError> {
+fn has_capacity<S: State>(state: &S, name: &Name) -> Result<bool, HostError> {
     Ok(state.alias(name)?.is_some() || state.aliases()?.len() < ALIASES_MAX)
 }
 
-/// Returns a refusal if a tenant would hold more than its share of names or components. `bytes` is
-/// the size of a component that the entry brings.
+/// Returns a refusal if a tenant would exceed its share of aliases or components. `bytes` is the
+/// size of the component in the entry.
 fn check_share<S: State>(
     state: &S,
     deploy: &Deploy<'_>,
@@ -237,8 +235,8 @@ fn is_stored_large<S: State>(state: &S, component: &ComponentHash) -> Result<boo
     Ok(state.component(component)?.is_some_and(|bytes| bytes.len() > COMPONENT_BYTES_MAX))
 }
 
-/// Forgets the oldest large component that a tenant deployed under `name`, unless it is the present
-/// one. Returns false if there is none. Without this, a few deployments would use up the share.
+/// Forgets the oldest large component that a tenant deployed under `name`, unless it is current.
+/// Returns false if there is none. Without this, a few deployments would exhaust the share.
 pub fn forget_oldest_large<S: State>(
     state: &mut S,
     owner: Owner,
@@ -269,7 +267,7 @@ pub fn restore_deployer<S: State>(
     replace(state, name, Some(&before), alias)
 }
 
-/// Points an alias to a component and ends its canary.
+/// Points an alias to a component and removes its canary.
 fn set<S: State>(
     state: &mut S,
     deploy: &Deploy<'_>,
@@ -289,7 +287,7 @@ fn set<S: State>(
     replace(state, name, before.as_deref(), Alias { history, canary: None })
 }
 
-/// Stores the alias, and removes the components that no alias mentions any more.
+/// Stores the alias and removes components that are no longer referenced.
 fn replace<S: State>(
     state: &mut S,
     name: &Name,
@@ -309,8 +307,8 @@ fn replace<S: State>(
     Ok(())
 }
 
-/// Removes those of `components` that no alias mentions, and returns how many. Reads all aliases
-/// once, for they may be many.
+/// Removes the unreferenced `components` and returns the count. Reads the aliases only once, since
+/// there may be many.
 fn sweep<S: State>(
     state: &mut S,
     mut components: BTreeSet<ComponentHash>,

@@ -1,4 +1,4 @@
-//! [`Context`]: the place and the time at which an entry runs.
+//! [`Context`]: the environment in which an entry is applied.
 
 use crate::ids::{Caller, Owner, ProfileId, ShardId, Timestamp};
 use crate::key::Key;
@@ -6,7 +6,7 @@ use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
 use crate::transaction::{Operation, Read, Transact, read_keys};
 
-/// The place, the time and the settings with which an entry runs.
+/// The shard, timestamp and settings used to apply an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Context {
     pub shard: ShardId,
@@ -18,7 +18,7 @@ pub struct Context {
     pub seed: u64,
     /// The client that sent the request.
     pub caller: Caller,
-    /// The owner of the resources that the entry takes.
+    /// The owner of any resources that the entry allocates.
     pub owner: Owner,
     /// The settings with which functions run.
     pub profile: ProfileId,
@@ -31,7 +31,7 @@ impl Context {
         self.check_reads(&transact.reads).and_then(|()| self.check_home(keys))
     }
 
-    /// Returns `WrongShard` if a read names another shard. A range without a shard is of this one.
+    /// Returns `WrongShard` if a read names another shard. Ranges default to this shard.
     pub(crate) fn check_reads(&self, reads: &[Read]) -> Result<(), Refusal> {
         let foreign = reads.iter().find_map(|read| match read {
             Read::Range { shard, .. } => shard.filter(|shard| *shard != self.shard),

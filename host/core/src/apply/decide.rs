@@ -1,7 +1,7 @@
-//! Applying the decision on a transaction across shards, and its end: decide, finish, forget.
+//! Applies the final steps of a cross-shard transaction: decide, finish and forget.
 //!
-//! Promises that each step may come twice, late, or for an attempt that is over, and then changes
-//! nothing; and that an attempt which was aborted here is never prepared or committed here again.
+//! Guarantees that duplicate, late and obsolete steps have no effect, and that an attempt aborted
+//! on this shard is never prepared or committed here afterward.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::resolve;
 use crate::apply::writer::Writer;
+use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::encode;
-use crate::defect::{Defect, is_planted};
 use crate::ids::{Revision, ShardId, Timestamp, TxnId};
 use crate::protocol::Outcome;
 use crate::refusal::Refusal;
@@ -36,7 +36,7 @@ pub fn decide<S: State>(
         if let Some(decided) = locks.decision(txn) {
             return Ok(Outcome::Decided(decided.clone()).into());
         }
-        if !locks.has_room_for_decision() {
+        if !locks.has_capacity_for_decision() {
             return Ok(Refusal::TooManyPrepared.into());
         }
         abandon(state, context, txn);
@@ -77,11 +77,10 @@ pub fn decide<S: State>(
     Ok(Effect::Done { outcome, called })
 }
 
-/// True if the caller's name means another component than the one that ran across shards: another
-/// version became active meanwhile. Runs while all locks are held, so that this check and the
-/// function's reads are true at one moment.
+/// True if the alias now resolves to a different component than the cross-shard call ran. Checked
+/// while all locks are held, so it is atomic with the function's reads.
 fn is_another_meant(view: &impl View, ran: &FunctionRun) -> Result<bool, HostError> {
-    let is_skipped = is_planted(Defect::OldComponent);
+    let is_skipped = is_injected(Bug::OldComponent);
     let meant = resolve(view, &ran.named, &ran.key)?.map(|resolved| resolved.component);
     Ok(!is_skipped && meant != Some(ran.component))
 }
@@ -111,7 +110,7 @@ pub fn finish<S: State>(
     let prepared = counts.then(|| release(state, txn)).flatten();
     Ok(match (prepared, branch) {
         (Some(prepared), Some(branch)) => {
-            let time = time.filter(|_| !is_planted(Defect::OwnTimes)).unwrap_or(context.time);
+            let time = time.filter(|_| !is_injected(Bug::OwnTimes)).unwrap_or(context.time);
             let commit = Commit { shard: context.shard, txn: *txn, branch: *branch, time };
             let outcome = write(state, &commit, &prepared, |_| encode(&Outcome::Finished))?;
             Effect::Done { outcome, called: None }
@@ -120,7 +119,7 @@ pub fn finish<S: State>(
     })
 }
 
-/// Forgets decisions that every shard has done.
+/// Forgets decisions that every shard has applied.
 pub fn forget<S: State>(state: &mut S, txns: &[TxnId]) -> Effect {
     for txn in txns {
         state.resident_mut().locks.forget(txn);
@@ -136,7 +135,7 @@ fn release<S: State>(state: &mut S, txn: &TxnId) -> Option<Arc<PendingPrepare>> 
     Some(released)
 }
 
-/// The commit of a transaction across shards, on one of them.
+/// One shard's commit of a cross-shard transaction.
 struct Commit {
     shard: ShardId,
     txn: TxnId,
@@ -144,7 +143,7 @@ struct Commit {
     time: Timestamp,
 }
 
-/// Applies the operations of `part` that a commit does.
+/// Applies the committed operations of `part`.
 fn write<S: State>(
     state: &mut S,
     commit: &Commit,
@@ -163,5 +162,5 @@ fn write<S: State>(
             writer.write(write)?;
         }
     }
-    Ok(writer.finish(shard, || Cause::Across { txn }, outcome))
+    Ok(writer.finish(shard, || Cause::CrossShard { txn }, outcome))
 }

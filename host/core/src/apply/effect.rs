@@ -1,4 +1,4 @@
-//! The result of one entry: [`AppliedEntry`] for the caller of `apply`, [`Effect`] inside of this room.
+//! The result of one entry: [`AppliedEntry`] for the caller of `apply`, and [`Effect`] internally.
 
 use bytes::Bytes;
 
@@ -9,22 +9,22 @@ use crate::refusal::Refusal;
 /// The result of one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedEntry {
-    /// The encoded [`Outcome`]. The client gets the same bytes on each repeat.
+    /// The encoded [`Outcome`]. The client gets the same bytes on every retry.
     pub outcome: Bytes,
-    /// The call that ran. `None` on a repeat.
+    /// The call that ran; `None` for a duplicate request.
     pub called: Option<CallReport>,
 }
 
 /// The result of a command.
 pub(super) enum Effect {
-    /// The command wrote. The digest has the encoded outcome already.
+    /// The command wrote data. The digest already includes the encoded outcome.
     Done { outcome: Bytes, called: Option<CallReport> },
     /// The command wrote nothing.
     Answer { outcome: Outcome, called: Option<CallReport> },
 }
 
 impl Effect {
-    /// True if the outcome is a refusal that does not last: see [`Refusal::is_transient`].
+    /// True if the outcome is a transient refusal; see [`Refusal::is_transient`].
     pub(super) fn is_transient(&self) -> bool {
         self.refusal().is_some_and(Refusal::is_transient)
     }

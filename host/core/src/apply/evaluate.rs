@@ -1,7 +1,7 @@
-//! [`evaluate`]: runs a function on a view, without a change of the state.
+//! [`evaluate`]: runs a function on a view without changing the state.
 //!
-//! Both `call.rs`, for an entry, and `query.rs` use this code, so a query gives the result that the entry
-//! would have. A function that meets a locked key is refused.
+//! Shared by `call.rs` and `query.rs`, so a query returns the same result as a log entry would. A
+//! function that accesses a locked key is refused.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ pub(crate) fn evaluate(
     })
 }
 
-/// The component that a call means.
+/// The component that a call resolves to.
 #[derive(Clone, Debug)]
 pub struct Resolved {
     pub component: ComponentHash,
@@ -71,7 +71,7 @@ impl Resolved {
     }
 }
 
-/// Returns the component that a call with this key means; `None` if it is not stored.
+/// Resolves the component for a call with this key; `None` if it is not stored.
 pub fn resolve(
     view: &dyn View,
     component: &ComponentRef,
@@ -83,7 +83,7 @@ pub fn resolve(
                 |alias: Arc<Alias>| Resolved { component: alias.of(name, key), alias: Some(alias) };
             view.components().alias(name)?.map(resolved)
         }
-        // One that was removed may still be compiled here, and not elsewhere.
+        // A removed component may still be cached on this replica but not on others.
         ComponentRef::Hash(hash) => {
             let resolved = Resolved { component: *hash, alias: None };
             view.components().has_component(hash)?.then_some(resolved)

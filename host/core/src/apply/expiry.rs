@@ -1,4 +1,4 @@
-//! Ending the leases that are due, before the command of an entry runs.
+//! Expires due leases before an entry's command runs.
 
 use bytes::Bytes;
 
@@ -9,8 +9,8 @@ use crate::limits::EXPIRE_KEYS_MAX;
 use crate::state::{Resident, State};
 use crate::view::HostError;
 
-/// Ends the leases that are due, at a revision before that of the command. Bounded by
-/// [`EXPIRE_KEYS_MAX`] keys and empty leases: the rest waits for the next entry.
+/// Expires due leases at a revision before the command's. Handles up to [`EXPIRE_KEYS_MAX`] keys
+/// and empty leases; the rest wait for the next entry.
 pub(super) fn expire_leases<S: State>(
     state: &mut S,
     shard: ShardId,

@@ -1,10 +1,10 @@
-//! The guard of locks: holds up a transaction, or a function, that meets a locked key.
+//! Lock checks: blocks a transaction or function that accesses a locked key.
 //!
-//! Leaves out the locks themselves (`two_phase/locks.rs`).
+//! Out of scope: the locks themselves (`two_phase/locks.rs`).
 
 use std::cell::Cell;
 
-use crate::defect::{Defect, is_planted};
+use crate::bug::{Bug, is_injected};
 use crate::ids::TxnId;
 use crate::key::{Key, KeyRange};
 use crate::state::State;
@@ -12,9 +12,9 @@ use crate::transaction::{Operation, Transact, WriteOp};
 use crate::two_phase::Locks;
 use crate::view::{Components, HostError, Record, View};
 
-/// Returns the transaction across shards that keeps `transact` from being done now.
+/// Returns the cross-shard transaction that blocks `transact`, if any.
 pub fn blocks<S: State>(state: &S, transact: &Transact) -> Option<TxnId> {
-    if is_planted(Defect::IgnoreLocks) {
+    if is_injected(Bug::IgnoreLocks) {
         return None;
     }
     let (locks, leases) = (&state.resident().locks, &state.resident().leases);
@@ -27,7 +27,7 @@ pub fn blocks<S: State>(state: &S, transact: &Transact) -> Option<TxnId> {
     if locks.is_free() { None } else { locks.blocks(transact).or_else(of_leases) }
 }
 
-/// A view that notes the first locked key that a function met.
+/// A view that records the first locked key that a function accesses.
 pub struct GuardedView<'a> {
     view: &'a dyn View,
     locks: &'a Locks,
@@ -40,7 +40,7 @@ impl<'a> GuardedView<'a> {
         Self { view, locks, met: Cell::default() }
     }
 
-    /// Returns the transaction that holds a key which the function read, or which `writes` write.
+    /// Returns the transaction that has locked a key read by the function or written by `writes`.
     pub fn met(&self, writes: &[WriteOp]) -> Option<TxnId> {
         self.met.get().or_else(|| writes.iter().find_map(|write| self.locks.holder(write.key())))
     }

@@ -1,7 +1,7 @@
-//! Applying the first step of a transaction across shards: check, lock, vote.
+//! Applies the first step of a cross-shard transaction: validate, lock and vote.
 //!
-//! Promises that a prepare may come twice, late, or for an attempt that is over, and then changes
-//! nothing; and that an accepted prepare can be done, whatever happens until then.
+//! Guarantees that duplicate, late and obsolete prepares have no effect, and that an accepted
+//! prepare can always be committed.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub fn prepare<S: State>(
     let Prepare { txn, ref part, owner } = *prepare;
     let txn = &txn;
     let checked = part.check().and_then(|()| context.check_transact(part));
-    if let Err(refusal) = checked.and_then(|()| part.check_across()) {
+    if let Err(refusal) = checked.and_then(|()| part.check_cross_shard()) {
         return Ok(refusal.into());
     }
     let locks = &state.resident().locks;
@@ -40,7 +40,7 @@ pub fn prepare<S: State>(
         if locks.decision(txn).is_some() || Locks::is_too_old(txn, context.time) {
             return Ok(Refusal::AttemptOver.into());
         }
-        if !locks.has_room_for_decision() {
+        if !locks.has_capacity_for_decision() {
             return Ok(Refusal::TooManyPrepared.into());
         }
     }

@@ -1,10 +1,10 @@
 //! [`query()`]: runs a call on a state and changes nothing.
 //!
-//! Promises the result, writes, fuel and log lines that the call would have as the next entry, with the same
-//! time, seed and caller, by the same code. A query does not look past the locks of transactions across
-//! shards: then the outcome is [`crate::refusal::Refusal::Locked`], and the client waits. Leaves out the
-//! age of the state, reads that the call depends on, and expiry: a key that is due is present until the
-//! next entry removes it, as for any read.
+//! Guarantees the same result, writes, fuel and log lines as if the call were the next entry with
+//! the same timestamp, seed and caller. Queries respect cross-shard locks: they return
+//! [`crate::refusal::Refusal::Locked`], and the client waits. Out of scope: staleness, the call's
+//! read conditions, and expiry. As with any read, an expired key is visible until the next entry
+//! removes it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::state::Header;
 use crate::two_phase::Locks;
 use crate::view::{Components, HostError, Record, View};
 
-/// Runs a call on `view`. `locks` and `header` are of the same moment as the view.
+/// Runs a call on `view`. `locks` and `header` must be consistent with the view.
 pub fn query(
     view: &dyn View,
     locks: &Locks,
@@ -49,7 +49,7 @@ pub fn query(
     Ok(QueryReply { outcome, dry_run: Some(DryRun { reads, more_reads, writes, log }) })
 }
 
-/// A view that notes the keys that were read through it.
+/// A view that records the keys read through it.
 pub struct ReadTrace<'a> {
     view: &'a dyn View,
     reads: RefCell<BTreeMap<Key, Version>>,
@@ -62,8 +62,7 @@ impl<'a> ReadTrace<'a> {
         Self { view, reads: RefCell::default(), more: Cell::default() }
     }
 
-    /// Returns the noted keys with their versions, in order of keys, and the number of reads of
-    /// further keys.
+    /// Returns the recorded keys and versions in key order, and the number of unrecorded reads.
     pub fn into_reads(self) -> (Vec<(Key, Version)>, u64) {
         (self.reads.into_inner().into_iter().collect(), self.more.get())
     }

@@ -1,13 +1,14 @@
 //! Applying quotas: setting one, counting its keys, and refusing writes above its limit.
 //!
-//! Promises that no commit raises the use of a counted quota above the shard's share, and that writes which do not raise
-//! the use always pass. A prepared transaction across shards can no longer be refused, so its growth is reserved. The
-//! reservation is not stored: the keys of a prepare are locked, so their growth can be computed at any time.
+//! Guarantees that no commit raises a counted quota's usage above the shard's share, and that
+//! writes that do not increase usage always pass. A prepared cross-shard transaction can no longer
+//! be rejected, so its growth is reserved. Reservations are not stored: the keys are locked, so the
+//! growth can be recomputed at any time.
 
 use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
-use crate::defect::{Defect, is_planted};
+use crate::bug::{Bug, is_injected};
 use crate::key::{Key, Pattern, Value};
 use crate::protocol::Outcome;
 use crate::refusal::{QuotaUnit, Refusal};
@@ -15,7 +16,7 @@ use crate::state::{Amount, CatalogItem, Quota, QuotaLimit, State};
 use crate::transaction::{Operation, Transact, WriteOp};
 use crate::view::HostError;
 
-/// The amounts by which writes raise the use of quotas, by prefix.
+/// The increase in quota usage caused by writes, by prefix.
 type Growth<'a> = BTreeMap<&'a [u8], Amount>;
 
 /// Adds a quota, changes its limit, or removes the quota.
@@ -29,7 +30,7 @@ pub fn set<S: State>(
     match (limit, quotas.get(prefix.begin()).cloned()) {
         (None, _) => quotas.remove(prefix.begin()),
         (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
-        (Some(limit), None) if quotas.has_room() => {
+        (Some(limit), None) if quotas.has_capacity() => {
             let (used, cursor) = (Amount::default(), Some(prefix.prefix_range().start));
             let quota =
                 Quota { prefix: prefix.to_prefix(), limit, used, cursor }.count_on(state.view())?;
@@ -50,7 +51,7 @@ pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
     Ok(())
 }
 
-/// Returns a refusal if the writes, all together, do not fit a quota.
+/// Returns a refusal if the combined writes exceed a quota.
 pub fn check<'a, S: State>(
     state: &S,
     context: &Context,
@@ -59,7 +60,8 @@ pub fn check<'a, S: State>(
     check_growth(state, context, &growth(state, writes)?)
 }
 
-/// Returns a refusal unless each branch of a prepare fits: other shards take part in the choice of the branch.
+/// Returns a refusal unless every branch of a prepare fits, since the branch taken depends on other
+/// shards.
 pub fn check_prepare<S: State>(
     state: &S,
     context: &Context,
@@ -87,13 +89,13 @@ fn check_growth<S: State>(
             refusal(resident.quotas.get(prefix)?, context, reserved(prefix), *more)
         })
     };
-    // Far from the limit, a bound on the reservations spares reading their keys.
+    // Far from the limit, an upper bound on the reservations avoids reading their keys.
     let (keys, bytes) = resident.locks.size();
     if refusal_with(&|_| Amount { keys, bytes }).is_none() {
         return Ok(None);
     }
     let refused = refusal_with(&|_| Amount::default());
-    if refused.is_some() || is_planted(Defect::UnreservedQuota) {
+    if refused.is_some() || is_injected(Bug::UnreservedQuota) {
         return Ok(refused);
     }
     let matters = |key: &Key| growth.keys().any(|prefix| key.as_bytes().starts_with(prefix));

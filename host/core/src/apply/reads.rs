@@ -1,9 +1,10 @@
-//! Checking a read set against the present state.
+//! Validates a read set against the current state.
 //!
-//! Promises that every read that fails is reported, with the present version. The read set is within its
-//! limits. Costs one look-up for each key, and one scan for each range, bounded by [`RANGE_READ_KEYS_MAX`].
+//! Guarantees that every failed read is reported with the current version. Assumes that the read
+//! set is within its limits. Costs one lookup per key and one scan per range, bounded by
+//! [`RANGE_READ_KEYS_MAX`].
 
-use crate::defect::{Defect, is_planted};
+use crate::bug::{Bug, is_injected};
 use crate::ids::Revision;
 use crate::key::{Key, KeyRange};
 use crate::limits::RANGE_READ_KEYS_MAX;
@@ -12,7 +13,7 @@ use crate::state::Resident;
 use crate::transaction::{Actual, Compare, ConflictError, Conflicts, Expectation, Read};
 use crate::view::{HostError, Record, View};
 
-/// Returns the reads that do not hold, or the refusal of a read set that cannot be checked.
+/// Returns the conflicting reads, or a refusal if the read set cannot be validated.
 pub fn check(
     view: &(impl View + ?Sized),
     resident: &Resident,
@@ -26,7 +27,7 @@ pub fn check(
         let record = record.filter(|_| return_values);
         conflicts.add(ConflictError { key: key.clone(), expected, actual, record });
     };
-    if is_planted(Defect::SkipReadValidation) {
+    if is_injected(Bug::SkipReadValidation) {
         return Ok(Ok(vec![]));
     }
     let mut passed = 0;
@@ -103,8 +104,8 @@ fn compares(record: Option<&Record>, compare: &Compare) -> bool {
     }
 }
 
-/// Reports the keys of `range` that changed after `since`. Returns how many keys it passed, and
-/// ends when there are too many of them.
+/// Reports the keys in `range` that changed after `since`. Returns the number of keys scanned,
+/// stopping at the limit.
 fn check_range(
     view: &(impl View + ?Sized),
     resident: &Resident,

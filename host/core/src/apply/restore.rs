@@ -1,7 +1,8 @@
-//! Applying a part of a backup to a shard that serves nobody yet.
+//! Applies part of a backup to a shard that is not serving clients yet.
 //!
-//! Promises the records with their versions and revisions, which no other command sets, and that a part which comes
-//! twice changes nothing. The last part lets time go on for the leases. Leaves out reading backups (`aspen`).
+//! Guarantees that records keep their versions and revisions, which no other command can set, and
+//! that parts are idempotent. The last part resumes lease expiry. Out of scope: reading backups
+//! (`aspen`).
 
 use std::collections::BTreeSet;
 
@@ -52,7 +53,7 @@ pub fn restore<S: State>(
     header.digest = digest.finish();
     state.set_header(header);
     let resident = state.resident_mut();
-    // Nothing is known of what was removed or changed before.
+    // Earlier deletes and changes are unknown.
     resident.tombstones.forget(header.revision);
     resident.change_log.begin_after(header.revision, context.time);
     if part.is_last {
@@ -69,7 +70,7 @@ fn check(resident: &Resident, context: &Context, part: &RestoredPart) -> Result<
     let keys = part.records.iter().map(|(key, _)| key);
     let calls = part.schedules.iter().map(|(_, schedule)| &schedule.call.key);
     context.check_home(keys.chain(calls))?;
-    if !resident.leases.has_room_for(part.leases.len()) {
+    if !resident.leases.has_capacity_for(part.leases.len()) {
         return Err(Refusal::TooManyLeases);
     }
     let new = part.schedules.iter().filter(|(name, _)| resident.schedules.get(name).is_none());

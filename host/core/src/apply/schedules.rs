@@ -1,15 +1,15 @@
 //! Applying commands on schedules, and running the schedule that is due.
 //!
-//! Promises that a run, its writes and the time of the next run are one entry. A run that meets a key locked
-//! by a transaction across shards did not happen: the schedule stays due. Leaves out the check that the
-//! function exists and takes the arguments: a run that cannot start is counted, with its refusal.
+//! Guarantees that a run, its writes and the next due time are applied in one entry. A run that
+//! hits a cross-shard lock has no effect, and the schedule remains due. Out of scope: checking the
+//! function and its arguments. A run that cannot start is recorded with its refusal.
 
 use crate::access::is_within_share;
 use crate::apply::call;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::resolve;
-use crate::defect::{Defect, is_planted};
+use crate::bug::{Bug, is_injected};
 use crate::function::Functions;
 use crate::ids::{Name, Owner};
 use crate::limits::SCHEDULES_MAX;
@@ -31,7 +31,7 @@ pub fn schedule<S: State>(
     if resolve(state, &call.component, &call.key)?.is_none() {
         return Ok(Outcome::Refused(Refusal::ComponentUnknown));
     }
-    if !state.resident().schedules.has_room_for(&new.name) {
+    if !state.resident().schedules.has_capacity_for(&new.name) {
         return Ok(Outcome::Refused(Refusal::TooManySchedules));
     }
     if !is_in_share(state, context.owner, &new.name) {
@@ -79,7 +79,7 @@ fn replace<S: State>(state: &mut S, name: &Name, schedule: Option<Schedule>) -> 
     existed
 }
 
-/// Lets the paused schedules run.
+/// Resumes paused schedules.
 pub fn unpause<S: State>(state: &mut S) -> Outcome {
     let paused = state.resident().schedules.iter().filter(|(_, schedule)| schedule.is_paused());
     for (name, schedule) in paused.map(|(name, it)| (name.clone(), it.clone())).collect::<Vec<_>>()
@@ -89,7 +89,7 @@ pub fn unpause<S: State>(state: &mut S) -> Outcome {
     Outcome::Ticked
 }
 
-/// Runs or pauses a schedule, if it is due and is still the one that the leader looked at.
+/// Runs or pauses a schedule if it is due and has not changed since the leader checked it.
 pub fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
@@ -121,7 +121,7 @@ pub fn run<S: State>(
             Ok(called.ended.clone())
         }
     };
-    let schedule = match is_planted(Defect::RunAgain) {
+    let schedule = match is_injected(Bug::RunAgain) {
         true => Schedule { every_ms: schedule.every_ms.or(Some(1_000)), ..schedule },
         false => schedule,
     };

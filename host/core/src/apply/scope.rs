@@ -1,8 +1,7 @@
 //! Enforces the scope of a call: its key scope and the tag rule.
 //!
-//! The scope comes from the log entry or the alias, so all replicas agree. A function that reads outside its
-//! scope finds nothing there, and the call ends as a fault. Guarantees that such a key is neither
-//! written nor revealed.
+//! The scope comes from the log entry or the alias, so all replicas agree. An out-of-scope read
+//! returns nothing and faults the call. Guarantees that such keys are neither written nor revealed.
 
 use std::cell::RefCell;
 
@@ -16,7 +15,7 @@ use crate::view::{Components, HostError, Record, View};
 /// the component's `deployer` are its scope.
 ///
 /// # Errors
-/// If this machine fails. A violation of the scope is a fault in the result.
+/// Fails only on a local error. A scope violation is returned as a fault in the result.
 pub fn call_in_scope(
     functions: &dyn Functions,
     view: &dyn View,
@@ -53,7 +52,7 @@ impl ScopedView<'_> {
     /// Returns the fault for touching `keys`, which all have `tag` if there is one.
     fn fault(&self, keys: Pattern, tag: Option<&[u8]>) -> Option<GuestFault> {
         if self.keys.is_some_and(|scope| !scope.iter().any(|allowed| allowed.includes(&keys))) {
-            return Some(GuestFault::OutOfReach { keys });
+            return Some(GuestFault::OutOfScope { keys });
         }
         (self.tag.is_some() && self.tag != tag).then_some(GuestFault::OtherTag { keys })
     }

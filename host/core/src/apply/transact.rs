@@ -1,6 +1,6 @@
-//! Applying a transaction: checks, then operations, at one point of the log.
+//! Applies a transaction's checks and then its operations, at one log position.
 //!
-//! Promises all or nothing: every refusal is found before the first write.
+//! Guarantees atomicity: all refusals are detected before the first write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::writer::{Writer, operate};
 use crate::apply::{guard, quotas, reads};
+use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::encode;
-use crate::defect::{Defect, is_planted};
 use crate::ids::{Caller, LeaseId, Owner, Timestamp};
 use crate::key::Key;
 use crate::limits::{
@@ -68,9 +68,9 @@ pub fn run<S: State>(
     Ok(Effect::Done { outcome, called: None })
 }
 
-/// Refuses if a named lease is of another shard or owner, or does not exist when its operation
-/// comes, or if leases or keys do not fit. A lease behind a time to live cannot be named: it ends
-/// with its key.
+/// Refuses if a referenced lease belongs to another shard or owner, or does not exist when its
+/// operation runs, or if lease or key limits are exceeded. A lease that backs a TTL cannot be
+/// referenced; it is removed with its key.
 fn check_leases(
     resident: &Resident,
     context: &Context,
@@ -105,7 +105,7 @@ fn check_leases(
         }
         let image = leases.get(lease).filter(|it| !it.is_private && !revoked.contains(&lease));
         let image = image.ok_or(Refusal::LeaseUnknown { lease })?;
-        if !owner.may_use(image.owner) && !is_planted(Defect::OwnerlessLease) {
+        if !owner.may_use(image.owner) && !is_injected(Bug::OwnerlessLease) {
             return Err(Refusal::LeaseOfAnother { lease });
         }
         if matches!(operation, Operation::Revoke(_)) {
@@ -116,7 +116,8 @@ fn check_leases(
     if !owner.is_admin() && !revoked.is_empty() {
         check_revoked(leases, &revoked, operations)?;
     }
-    let full = attached.into_iter().find(|(lease, more)| !leases.has_room_for_keys(*lease, *more));
+    let full =
+        attached.into_iter().find(|(lease, more)| !leases.has_capacity_for_keys(*lease, *more));
     full.map_or(Ok(()), |(lease, _)| Err(Refusal::LeaseFull { lease }))
 }
 
@@ -152,7 +153,7 @@ fn check_revoked(
     if fits { Ok(()) } else { Err(Refusal::RevokesTooMany) }
 }
 
-/// Refuses if the records of the gets do not fit into an outcome.
+/// Refuses if the results of the gets do not fit in an outcome.
 fn check_results(view: &impl View, operations: &[Operation]) -> Result<Option<Refusal>, HostError> {
     let mut written: BTreeMap<&Key, usize> = BTreeMap::new();
     let mut bytes = 0;

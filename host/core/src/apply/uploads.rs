@@ -1,8 +1,8 @@
-//! Applying uploads in parts: one part, the end of an upload, and the end of idle uploads.
+//! Applies multipart uploads: storing parts, finishing uploads, and expiring idle ones.
 //!
-//! Promises that the bytes stored under a hash have that hash, and that the parts of an upload are gone when
-//! it ends, with a component or without. Leaves out the check that the component can run: the leader makes
-//! it before it proposes the end.
+//! Guarantees that stored bytes match their hash, and that parts are deleted when an upload ends,
+//! successfully or not. Out of scope: validating the component, which the leader does before
+//! proposing the final entry.
 
 use crate::apply::components::{self, Deploy};
 use crate::apply::context::Context;
@@ -93,14 +93,14 @@ pub fn finish<S: State>(
     Ok(outcome)
 }
 
-/// Ends the uploads of an owner.
+/// Aborts an owner's uploads.
 pub fn release<S: State>(state: &mut S, owner: Owner) -> Result<(), HostError> {
     let owned = state.resident().uploads.iter().filter(|(_, staged)| staged.owner == owner);
     let owned: Vec<UploadId> = owned.map(|(upload, _)| *upload).collect();
     owned.iter().try_for_each(|upload| remove(state, upload))
 }
 
-/// Ends the uploads that have had no part for too long.
+/// Aborts uploads that have been idle for too long.
 pub fn expire<S: State>(state: &mut S, now: Timestamp) -> Result<(), HostError> {
     while let Some(upload) = state.resident().uploads.first_due(now) {
         remove(state, &upload)?;

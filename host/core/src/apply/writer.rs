@@ -1,13 +1,14 @@
 //! [`Writer`]: all writes of one entry, at one new revision.
 //!
-//! Promises that all writes of one entry have one revision, that an entry which changes nothing leaves the
-//! revision as it was, and that the key count, quotas, leases, tombstones, the change log and the digest follow every
-//! write. The rule for versions is [`Record::written`]. Leaves out conditions: the caller has checked them.
+//! Guarantees that all writes in an entry share one revision, that an entry with no changes does
+//! not advance the revision, and that every write updates the key count, quotas, leases,
+//! tombstones, change log and digest. [`Record::written`] assigns versions. Out of scope:
+//! conditions, which the caller has already checked.
 
 use bytes::Bytes;
 
+use crate::bug::{Bug, is_injected};
 use crate::change::{Cause, ChangeSet, Changes, Image};
-use crate::defect::{Defect, is_planted};
 use crate::digest::DigestBuilder;
 use crate::ids::{LeaseId, Owner, Revision, ShardId, Timestamp, Version};
 use crate::key::{Key, Value};
@@ -53,18 +54,19 @@ impl<'a, S: State> Writer<'a, S> {
         }
     }
 
-    /// Lets `owner` hold the leases that are granted.
+    /// Makes `owner` the owner of newly granted leases.
     pub fn owned_by(self, owner: Owner) -> Self {
         Self { owner, ..self }
     }
 
-    /// Gives the changes the time of a transaction that was committed on another shard: entry time has reached it.
+    /// Uses the commit time of a transaction decided on another shard. Entry time has already
+    /// reached it.
     pub fn committed_at(self, committed: Timestamp) -> Self {
         Self { committed, ..self }
     }
 
-    /// Ends the revision, which `cause` made on `shard`. `outcome` gets the shard's revision and returns the bytes
-    /// that the digest covers too.
+    /// Finishes the revision that `cause` created on `shard`. `outcome` receives the shard's
+    /// revision and returns bytes to include in the digest.
     pub fn finish(
         mut self,
         shard: ShardId,
@@ -78,7 +80,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.answer(outcome)
     }
 
-    /// Ends a revision without writes: the shard's revision stays, and the digest covers the outcome.
+    /// Finishes without writes. The revision is unchanged, but the digest includes the outcome.
     pub fn answer(mut self, outcome: impl FnOnce(Revision) -> Bytes) -> Bytes {
         let outcome = outcome(self.header.revision);
         self.digest.number(self.header.revision.get()).bytes(&outcome);
@@ -106,8 +108,8 @@ impl<'a, S: State> Writer<'a, S> {
         self.state
     }
 
-    /// Does one write. Returns the new version for a set or an expire, and the removed version for
-    /// a delete; 0 if the key was absent.
+    /// Performs one write. Returns the new version for a set or an expire, the removed version for
+    /// a delete, or 0 if the key was absent.
     pub fn write(&mut self, write: &WriteOp) -> Result<Version, HostError> {
         match write {
             WriteOp::Set { key, value, expiry } => {
@@ -171,7 +173,7 @@ impl<'a, S: State> Writer<'a, S> {
         Ok(before.version)
     }
 
-    /// Moves a key from its present lease to the one of `expiry`, and returns that lease.
+    /// Moves a key from its current lease to the one given by `expiry`, and returns that lease.
     fn attach(&mut self, key: &Key, held: LeaseId, expiry: Expiry) -> LeaseId {
         let wanted = match expiry {
             Expiry::Keep => return held,
@@ -188,7 +190,7 @@ impl<'a, S: State> Writer<'a, S> {
         wanted
     }
 
-    /// Grants a lease that is due after `ttl_ms` milliseconds.
+    /// Grants a lease that expires after `ttl_ms` milliseconds.
     fn grant(&mut self, ttl_ms: u64, holder: Holder) -> LeaseId {
         self.header.last_lease = self.header.last_lease.next();
         let (lease, is_private) = match holder {
@@ -203,13 +205,13 @@ impl<'a, S: State> Writer<'a, S> {
         lease
     }
 
-    /// Renews a lease for its whole time to live. Returns the time when it is due.
+    /// Renews a lease for its full TTL and returns its new expiry time.
     pub fn keep_alive(&mut self, lease: LeaseId) -> Timestamp {
         self.digest.number(3).number(lease.get());
         self.state.resident_mut().leases.keep_alive(lease, self.now)
     }
 
-    /// Ends a lease and removes its keys. Returns the number of keys.
+    /// Removes a lease and its keys. Returns the number of keys.
     pub fn end_lease(&mut self, lease: LeaseId) -> Result<u64, HostError> {
         self.digest.number(4).number(lease.get());
         let keys = self.state.resident_mut().leases.end(lease);
@@ -223,13 +225,13 @@ impl<'a, S: State> Writer<'a, S> {
 
 /// The holder of a lease.
 enum Holder {
-    /// The key whose time to live the lease is.
+    /// A key whose TTL the lease implements.
     Key,
     /// A client, which may learn the shard from the id.
     Client(Option<ShardId>),
 }
 
-/// Does one operation, on `shard`.
+/// Executes one operation on `shard`.
 pub fn operate<S: State>(
     writer: &mut Writer<'_, S>,
     shard: ShardId,
@@ -245,7 +247,7 @@ pub fn operate<S: State>(
             OperationResult::Granted { lease: writer.grant(*ttl_ms, Holder::Client(None)) }
         }
         Operation::GrantNamed { ttl_ms } => {
-            let shard = Some(shard).filter(|_| !is_planted(Defect::NamelessLease));
+            let shard = Some(shard).filter(|_| !is_injected(Bug::NamelessLease));
             OperationResult::Granted { lease: writer.grant(*ttl_ms, Holder::Client(shard)) }
         }
         Operation::KeepAlive(lease) => {

@@ -1,6 +1,6 @@
-//! [`Call`]: a function call as the log holds it.
+//! [`Call`]: a function call as stored in the log.
 //!
-//! Leaves out how a call is applied (`apply/call.rs`).
+//! Out of scope: applying calls (`apply/call.rs`).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,12 +14,12 @@ use crate::transaction::{Read, check_read_set};
 /// A function call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
-    /// Decides the shard: the function may touch only keys of the same shard.
+    /// The routing key. The function may access only keys on the same shard.
     pub key: Key,
     pub component: ComponentRef,
     /// The exported function, in WIT spelling (`record-purchase`).
     pub function: String,
-    /// The arguments, as [`crate::val::encode_vals`] writes them.
+    /// The arguments, encoded by [`crate::val::encode_vals`].
     pub args: Bytes,
     /// The function runs only if all of these hold.
     pub reads: Vec<Read>,
@@ -31,9 +31,9 @@ pub struct Call {
 /// replicas enforce the same one. The default restricts nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallScope {
-    /// The key scope that the access list gives the component's name; `None` allows every key.
+    /// The alias's key scope from the access list; `None` allows every key.
     pub keys: Option<Vec<Pattern>>,
-    /// The caller's name and roles; `None` if no access list has the caller.
+    /// The caller's name and roles; `None` if the caller is not in an access list.
     pub principal: Option<Box<CallerPrincipal>>,
     /// True if the function may touch only keys that have the tag of [`Call::key`].
     pub single_tag: bool,

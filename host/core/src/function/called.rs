@@ -1,4 +1,4 @@
-//! [`CallReport`]: the account of a call, besides its outcome.
+//! [`CallReport`]: diagnostic information about a call.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,30 +7,30 @@ use crate::function::fault::GuestFault;
 use crate::function::functions::CallEnd;
 use crate::ids::{Caller, ComponentHash, Fuel};
 
-/// The parts of a call that its outcome does not have.
+/// Details of a call that are not part of its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallReport {
     /// The component that the alias pointed to.
     pub component: ComponentHash,
     pub ended: CallEndKind,
     pub fuel: Fuel,
-    /// Lines of the log, bounded.
+    /// Log lines, limited in size.
     pub log: Vec<String>,
     /// The call and the owner of the schedule, if a schedule made the call.
     pub scheduled: Option<Box<(Call, Caller)>>,
 }
 
-/// The end of a call, without its result.
+/// How a call ended, without its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallEndKind {
     Returned,
-    /// With the error case of the function's `result`.
+    /// The function returned the error case of its `result`.
     Aborted,
     Faulted(GuestFault),
 }
 
 impl CallEndKind {
-    /// Returns the kind of an end; `None` if the call was not started.
+    /// Classifies `end`; `None` if the call was not started.
     pub(crate) fn of(end: &CallEnd) -> Option<CallEndKind> {
         match end {
             CallEnd::Returned(_) => Some(CallEndKind::Returned),

@@ -1,8 +1,8 @@
 //! [`GuestFault`]: the ways in which a guest fails.
 //!
-//! A fault of a guest is an outcome: the same on every replica. A failure of this machine is a
-//! [`crate::view::HostError`]. The cause of a fault is a text for people, in the log lines of the call and
-//! in no outcome: see [`CAUSE`].
+//! A guest fault is an outcome and is the same on every replica. A local failure is a
+//! [`crate::view::HostError`]. The human-readable cause of a fault goes in the call's log lines,
+//! not in the outcome; see [`CAUSE`].
 
 use std::fmt;
 
@@ -12,49 +12,49 @@ use crate::ids::ShardId;
 use crate::key::{Key, Pattern};
 use crate::limits::{TXN_BYTES_MAX, TXN_OPS_MAX, VALS_BYTES_MAX};
 
-/// The beginning of a log line that tells the cause of a fault. The line is the last of its call. The host adds
-/// one for a fault that it can explain. A guest logs one before it gives up: the SDK does so for a panic.
+/// The prefix of a call's final log line when it gives the cause of a fault. The host adds one for
+/// faults that it can explain. A guest can log one before trapping, as the SDK does on panic.
 pub const CAUSE: &str = "failed: ";
 
-/// The beginning of the cause that the host gives for [`GuestFault::OutOfFuel`].
+/// The prefix of the cause that the host reports for [`GuestFault::OutOfFuel`].
 pub const FUEL_CAUSE: &str = "in function ";
 
-/// The remedy for keys of other shards.
+/// The remedy for accessing keys on other shards.
 const ONE_TAG: &str = "give all keys of the call one {tag}, or call with --across";
 
-/// The ways in which a guest fails. An outcome: the same on every replica, and the next call works.
+/// A guest failure. It is the same on every replica and does not affect later calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuestFault {
     /// The guest used all its fuel.
     OutOfFuel,
     /// The guest ran into `unreachable`: a panic in most languages, or the call depth limit.
     Unreachable,
-    /// The guest needed more memory or table than the limit and could not go on.
+    /// The guest exceeded its memory or table limit and could not continue.
     OutOfMemory,
-    /// An access to memory or a table out of bounds.
+    /// An out-of-bounds memory or table access.
     OutOfBounds,
-    /// Integer division by zero, overflow, or a float that fits no integer.
+    /// Integer division by zero, overflow, or an invalid float-to-integer conversion.
     Arithmetic,
     /// Indirect call of a null or wrongly typed function.
     BadIndirectCall,
     /// The guest broke the component model's rules, for example with a string that is not UTF-8.
     BadInterface,
-    /// The guest wrote more keys or bytes than a call may.
+    /// The guest exceeded the per-call limit on keys or bytes written.
     TooManyWrites,
-    /// The guest used an empty or too long key, or a too long value.
+    /// The guest used an empty key, or an oversized key or value.
     KeyOrValueLength,
-    /// The guest touched a key of another shard.
+    /// The guest accessed a key on another shard.
     WrongShard {
         key: Key,
         /// The shard of that key.
         shard: ShardId,
     },
-    /// The result is larger than a result may be.
+    /// The result exceeds the size limit.
     ResultTooLarge,
-    /// Any other trap of WebAssembly.
+    /// Any other WebAssembly trap.
     Trap,
-    /// The guest touched keys that the functions of its name may not touch.
-    OutOfReach { keys: Pattern },
+    /// The guest accessed keys outside its alias's key scope.
+    OutOfScope { keys: Pattern },
     /// The guest scanned a range that may have keys on several shards, and the call runs on one.
     RangeSpansShards { keys: Pattern },
     /// The guest touched keys without the tag of the call's key, where the tag rule is enforced.
@@ -64,7 +64,7 @@ pub enum GuestFault {
 }
 
 impl GuestFault {
-    /// Returns the fault in words, with the cause that the log lines of its call tell.
+    /// Describes the fault, including the cause from the call's log lines.
     pub fn explained(&self, lines: &[String]) -> String {
         match (self, self.cause(lines)) {
             (Self::Unreachable, Some(cause)) => cause.into(),
@@ -73,16 +73,16 @@ impl GuestFault {
         }
     }
 
-    /// Returns the cause of this fault, if the log lines of its call tell one.
+    /// Returns the cause of this fault from the call's log lines, if present.
     pub fn cause<'a>(&self, lines: &'a [String]) -> Option<&'a str> {
         let cause = lines.last()?.strip_prefix(CAUSE);
         cause.filter(|cause| match self {
-            // The host raises these after any line of the guest.
+            // The host can raise these after any guest log line.
             Self::OutOfFuel => cause.starts_with(FUEL_CAUSE),
             Self::TooManyWrites
             | Self::WrongShard { .. }
             | Self::ResultTooLarge
-            | Self::OutOfReach { .. }
+            | Self::OutOfScope { .. }
             | Self::RangeSpansShards { .. }
             | Self::OtherTag { .. }
             | Self::RevisionUnknown => false,
@@ -123,8 +123,8 @@ impl fmt::Display for GuestFault {
             ),
             Self::ResultTooLarge => write!(f, "result is above {VALS_BYTES_MAX} bytes"),
             Self::Trap => write!(f, "trapped"),
-            Self::OutOfReach { keys } => {
-                write!(f, "touched {keys}, outside its key scope: see `aspen access reach --help`")
+            Self::OutOfScope { keys } => {
+                write!(f, "touched {keys}, outside its key scope: see `aspen access scope --help`")
             }
         }
     }

@@ -1,9 +1,9 @@
-//! [`Functions`]: the seam between `apply` and the runtime of functions.
+//! [`Functions`]: the interface between `apply` and the function runtime.
 //!
-//! Five implementations live in this repository: wasmtime (`aspen-functions`), a recorder for replays
-//! (`aspen-node`), [`NoFunctions`], and native code in the tests of this crate and in the golden scripts
-//! (`tests/src/script`). Each must promise that the result depends only on the input and the view, that a
-//! guest's failure is a [`CallEnd`], and that only a failure of this machine is a [`HostError`].
+//! This repository has five implementations: wasmtime (`aspen-functions`), a replay recorder
+//! (`aspen-node`), [`NoFunctions`], and native code in this crate's tests and in the golden scripts
+//! (`tests/src/script`). Each must guarantee that the result depends only on the input and the
+//! view, that guest failures are a [`CallEnd`], and that only local failures are a [`HostError`].
 
 use std::mem;
 
@@ -38,7 +38,7 @@ pub struct CallInput<'a> {
     pub seed: u64,
     /// The client that sent the request.
     pub caller: Caller,
-    /// The caller's name and roles; `None` if no access list has the caller.
+    /// The caller's name and roles; `None` if the caller is not in an access list.
     pub principal: Option<&'a CallerPrincipal>,
     /// The settings with which the function runs.
     pub profile: ProfileId,
@@ -48,18 +48,18 @@ pub struct CallInput<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallResult {
     pub end: CallEnd,
-    /// Fuel used; after a fault all fuel of the call.
+    /// Fuel used. A fault is charged the call's entire budget.
     pub fuel: Fuel,
-    /// The writes, one per key, in order of keys. Empty unless the call returned.
+    /// The writes, one per key, in key order. Empty unless the call returned.
     pub writes: Vec<WriteOp>,
-    /// Lines of the log, bounded; not replicated.
+    /// Log lines, limited in size and not replicated.
     pub log: Vec<String>,
-    /// The cause of a fault in words, if this machine can tell. Other replicas may say it in other words.
+    /// A description of the fault's cause, if known. The wording may differ between replicas.
     pub cause: Option<String>,
 }
 
 impl CallResult {
-    /// Takes the lines of the log; the last one tells the cause of a fault.
+    /// Takes the log lines. After a fault, the last one gives the cause.
     pub fn take_lines(&mut self) -> Vec<String> {
         let mut lines = mem::take(&mut self.log);
         lines.extend(self.cause.take().map(|cause| format!("{CAUSE}{cause}")));
@@ -67,12 +67,12 @@ impl CallResult {
     }
 }
 
-/// The end of a call.
+/// How a call ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallEnd {
-    /// With this result (none or one value, encoded).
+    /// The function returned this result (zero or one encoded value).
     Returned(Bytes),
-    /// With the error case of the function's `result` (none or one value, encoded).
+    /// The function returned the error case of its `result` (zero or one encoded value).
     Aborted(Bytes),
     Faulted(GuestFault),
     /// The call was not started.
@@ -81,18 +81,17 @@ pub enum CallEnd {
 
 /// Runs functions.
 pub trait Functions: Send + Sync {
-    /// Runs one call, to its end, on this thread.
+    /// Runs one call to completion on this thread.
     fn call(&self, view: &dyn View, input: &CallInput<'_>) -> Result<CallResult, HostError>;
 
-    /// True if this program knows the profile. If not, a replica whose shard uses it applies
-    /// nothing.
+    /// True if this binary supports the profile. If not, replicas that need it stop applying.
     fn runs(&self, profile: ProfileId) -> bool;
 
-    /// Tells that a component was stored, so that it may be compiled ahead on another thread.
+    /// Signals that a component was stored, so that it can be precompiled on another thread.
     fn prepare(&self, component: &ComponentHash, bytes: &Bytes);
 }
 
-/// Knows no component and refuses every call.
+/// A runtime with no components, which refuses every call.
 pub struct NoFunctions;
 
 impl Functions for NoFunctions {

@@ -1,9 +1,9 @@
-//! [`Histogram`]: how often values of each size were counted, in bounded memory.
+//! [`Histogram`]: a distribution of values in bounded memory.
 
 use serde::{Deserialize, Serialize};
 
-/// A count of values by size, exact to a quarter of the value: four buckets for each power of two,
-/// as HdrHistogram (hdrhistogram.org) has them with one significant digit less.
+/// A histogram with four buckets per power of two, accurate to 25%. The layout follows HdrHistogram
+/// (hdrhistogram.org), with one fewer significant digit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Histogram {
     /// The buckets; those beyond the last are empty. The first four are 0 to 3; the others begin at
@@ -63,8 +63,8 @@ impl Histogram {
         self.sum.checked_div(self.total()).unwrap_or(0)
     }
 
-    /// Returns the smallest end of a bucket that at least this share of all values does not exceed;
-    /// 0 without values. `permille` is 0 to 1,000.
+    /// Returns the upper bound of the bucket that contains this quantile, or 0 if the histogram is
+    /// empty. `permille` is 0 to 1,000.
     pub fn quantile(&self, permille: u64) -> u64 {
         let wanted = (self.total() * permille).div_ceil(1000);
         let mut seen = 0;

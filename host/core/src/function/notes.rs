@@ -1,9 +1,9 @@
-//! [`CallNotes`]: the log lines and faults of calls, and the figures of each function.
+//! [`CallNotes`]: call logs, faults and per-function metrics.
 //!
-//! Promises that a call is noted once, by the index of its entry. The index is the same on every replica, so
-//! a reader of one replica's notes can go on at another replica. Notes are no part of the replicated state:
-//! they are in memory, bounded, and begin anew with the process. The note of a call across shards is that of
-//! its decision, whose entry tells what the call did. Leaves out queries, which are in no log.
+//! Guarantees that each call is recorded once, under its log index. Indexes are the same on every
+//! replica, so a reader can resume at another one. The call log is not replicated: it is in memory,
+//! bounded, and reset on restart. A cross-shard call is recorded at its decision entry, which
+//! describes what it did. Out of scope: queries, which bypass the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use crate::function::statistics::FunctionStatistics;
 use crate::ids::{Caller, ComponentHash, ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
 use crate::limits::{CALL_NOTES_BYTES_MAX, FUNCTIONS_COUNTED_MAX};
 
-/// A note of a call that logged something, or faulted.
+/// A record of a call that logged something or faulted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallNote {
     /// The shard that ran or decided the call.
@@ -31,18 +31,18 @@ pub struct CallNote {
     pub component: ComponentHash,
     pub function: String,
     pub ended: CallEndKind,
-    /// The lines of the log.
+    /// The log lines.
     pub lines: Vec<String>,
 }
 
 impl CallNote {
-    /// Returns the size in memory, about.
+    /// Returns the approximate size in memory.
     fn size(&self) -> usize {
         let lines = self.lines.iter().map(|line| line.len() + size_of::<String>());
         size_of::<Self>() + self.function.len() + lines.sum::<usize>()
     }
 
-    /// True if the call used this name, or ran this component.
+    /// True if the call used this alias or ran this component.
     pub fn is_of(&self, component: &ComponentRef) -> bool {
         match component {
             ComponentRef::Hash(hash) => self.component == *hash,
@@ -51,13 +51,13 @@ impl CallNote {
     }
 }
 
-/// The notes and figures of the calls that one replica applied since it was opened: log lines and faults in
-/// a ring of [`CALL_NOTES_BYTES_MAX`] for each shard, counts and histograms for each function. Times are
-/// those of the node's own clock. A reader that follows the leader's notes goes on at the next leader
-/// without a gap or a repeat, as far as that process is old enough.
+/// Logs and metrics for the calls that a replica has applied since it opened. Log lines and faults
+/// are kept in a ring buffer of [`CALL_NOTES_BYTES_MAX`] per shard, and counts and histograms per
+/// function. Times come from the node's clock. A reader can resume at a new leader without gaps or
+/// duplicates, provided that process has been running long enough.
 #[derive(Debug, Default)]
 pub struct CallNotes {
-    /// With the request that made the call; a schedule makes calls without one.
+    /// Paired with the request id, which scheduled calls do not have.
     notes: VecDeque<(Option<RequestId>, CallNote)>,
     bytes: usize,
     bytes_by_caller: BTreeMap<Caller, usize>,
@@ -65,7 +65,7 @@ pub struct CallNotes {
 }
 
 impl CallNotes {
-    /// Notes a call. The request, the time and the index are those of its entry.
+    /// Records a call. The request, timestamp and index come from its entry.
     pub fn note(
         &mut self,
         request: Option<RequestId>,
@@ -87,7 +87,8 @@ impl CallNotes {
         while self.bytes > CALL_NOTES_BYTES_MAX && self.evict().is_some() {}
     }
 
-    /// Drops the oldest note of the caller with the most bytes, so a flood displaces only itself.
+    /// Evicts the oldest record of the caller with the most bytes, so a flood affects only its
+    /// source.
     fn evict(&mut self) -> Option<()> {
         let (&caller, held) = self.bytes_by_caller.iter_mut().max_by_key(|(_, held)| **held)?;
         let oldest = self.notes.iter().position(|(_, note)| note.caller == caller)?;
@@ -97,15 +98,14 @@ impl CallNotes {
         Some(())
     }
 
-    /// Returns the notes after an entry, the oldest first; with `of` those of one name or
-    /// component.
+    /// Returns the records after `index`, oldest first. `of` filters by alias or component.
     pub fn after(&self, index: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
         let begin = self.notes.partition_point(|(_, note)| note.index <= index);
         let all = self.notes.range(begin..).map(|(_, note)| note);
         all.filter(|note| of.is_none_or(|of| note.is_of(of))).cloned().collect()
     }
 
-    /// Returns the note of the call that a request made.
+    /// Returns the call record for a request.
     pub fn of_request(&self, wanted: &RequestId) -> Option<CallNote> {
         let is_wanted = |request: &RequestId| {
             (request.session, request.sequence) == (wanted.session, wanted.sequence)
@@ -116,7 +116,7 @@ impl CallNotes {
             .map(|(_, note)| note.clone())
     }
 
-    /// Returns the figures of each function, in order of components and functions.
+    /// Returns per-function metrics, sorted by component and function.
     pub fn statistics(&self) -> Vec<FunctionStatistics> {
         self.functions.values().cloned().collect()
     }

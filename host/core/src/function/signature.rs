@@ -1,8 +1,8 @@
 //! The types of functions, as the host reads them from a component.
 //!
-//! The command line, the client and other languages check and print arguments by these types, without the
-//! component. The text form is WIT's own.
-//! Leaves out resources, futures and streams: no function of Aspen can have them.
+//! The CLI, the client and the language bindings use these types to check and print arguments
+//! without the component. The text format is WIT. Out of scope: resources, futures and streams,
+//! which Aspen does not support.
 
 use std::fmt;
 
@@ -16,13 +16,13 @@ pub struct Manifest {
     pub component: ComponentHash,
     /// Size of the component in bytes.
     pub bytes: u64,
-    /// The functions, in order of names.
+    /// The functions, sorted by name.
     pub functions: Vec<FunctionSignature>,
 }
 
 impl Manifest {
-    /// Returns the functions of an earlier component that callers of this one would miss, each with the function
-    /// that has its name now. Names of parameters may differ: arguments go by their places.
+    /// Returns the functions of an earlier component that this one breaks, each with its current
+    /// counterpart. Parameter names may differ, since arguments are positional.
     pub fn breaks<'a>(
         &'a self,
         before: &'a Manifest,
@@ -108,7 +108,7 @@ pub enum Type {
 }
 
 impl Type {
-    /// True for `list<u8>`: values hold it in one piece.
+    /// True for `list<u8>`, whose values are stored as contiguous bytes.
     pub fn is_bytes(&self) -> bool {
         matches!(self, Type::List(element) if **element == Type::U8)
     }

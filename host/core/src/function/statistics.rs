@@ -1,6 +1,6 @@
-//! [`FunctionStatistics`]: the figures of one function.
+//! [`FunctionStatistics`]: metrics for one function.
 //!
-//! Leaves out queries, which are in no log.
+//! Out of scope: queries, which bypass the log.
 
 use std::mem::discriminant;
 
@@ -11,7 +11,7 @@ use crate::function::fault::GuestFault;
 use crate::function::histogram::Histogram;
 use crate::ids::ComponentHash;
 
-/// Figures of one function of one component.
+/// Metrics for one function of one component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionStatistics {
     pub component: ComponentHash,
@@ -20,17 +20,17 @@ pub struct FunctionStatistics {
     pub returned: u64,
     /// Calls that ended with the error case of the function.
     pub aborted: u64,
-    /// Calls that failed, by kind: one fault of the kind, and the number of calls.
+    /// Faults by kind, each with an example and a count.
     pub faulted: Vec<(GuestFault, u64)>,
-    /// Fuel of a call that came to an end of its own. A fault is charged all fuel, used or not.
+    /// Fuel used by calls that did not fault. A fault is always charged the entire budget.
     pub fuel: Histogram,
-    /// Microseconds that apply took for a call, on the node that answers. Of a call across shards:
-    /// microseconds of its last run, on the node that ran it.
+    /// Apply time per call on the responding node, in microseconds. For a cross-shard call, the
+    /// duration of its last run on the node that ran it.
     pub micros: Histogram,
 }
 
 impl FunctionStatistics {
-    /// Begins with no call.
+    /// Creates empty statistics.
     pub fn new(component: ComponentHash, function: String) -> Self {
         let (fuel, micros) = (Histogram::default(), Histogram::default());
         Self { component, function, returned: 0, aborted: 0, faulted: vec![], fuel, micros }
@@ -57,7 +57,7 @@ impl FunctionStatistics {
         }
     }
 
-    /// Adds the figures of another shard.
+    /// Merges in another shard's metrics.
     pub fn add(&mut self, other: &Self) {
         self.returned += other.returned;
         self.aborted += other.aborted;
@@ -66,7 +66,7 @@ impl FunctionStatistics {
         self.micros.add(&other.micros);
     }
 
-    /// Returns the number of all calls.
+    /// Returns the total number of calls.
     pub fn calls(&self) -> u64 {
         self.returned + self.aborted + self.faulted.iter().map(|(_, count)| count).sum::<u64>()
     }

@@ -1,6 +1,6 @@
 //! [`Caller`]: the key of the client that sent a request. [`Owner`]: its principal.
 //!
-//! Leaves out the proof of the identity: the encrypted connection gives it (`aspen-net`).
+//! Out of scope: authentication, which the encrypted connection provides (`aspen-net`).
 
 use std::fmt;
 
@@ -9,16 +9,15 @@ use serde::{Deserialize, Serialize};
 use crate::ids::hex::hex;
 use crate::ids::name::Name;
 
-/// The client that sent a request: the ed25519 public key of the connection; all zero inside the
-/// process.
+/// The client that sent a request: the connection's ed25519 public key, or all zeros in-process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Caller([u8; 32]);
 
-/// A caller as the access list knows it.
+/// A caller's identity in the access list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CallerPrincipal {
     pub name: Name,
-    /// In order, each once.
+    /// Sorted and deduplicated.
     pub roles: Vec<Name>,
 }
 
@@ -35,7 +34,7 @@ impl Owner {
     /// All administrators, the nodes, and every client of a cluster without an access list.
     pub const ADMIN: Owner = Owner(0);
 
-    /// Returns the owner for a principal that is no administrator.
+    /// Returns the owner for a principal that is not an administrator.
     pub fn of(principal: &Name) -> Owner {
         Owner(seahash::hash(principal.as_str().as_bytes()).max(1))
     }
@@ -66,7 +65,7 @@ impl fmt::Display for Owner {
 }
 
 impl Caller {
-    /// The program that embeds a node: there is no connection.
+    /// The application that embeds a node, which has no connection.
     pub const LOCAL: Caller = Caller([0; 32]);
 
     /// Wraps a public key.

@@ -1,7 +1,7 @@
-//! The ids of components: [`ComponentHash`], and [`ComponentRef`] for a hash or a name.
+//! Component ids: [`ComponentHash`], and [`ComponentRef`] for a hash or an alias.
 //!
-//! A hash always means the same bytes. A name means the component that its alias points to when the
-//! entry is applied; see [`crate::view::Alias`].
+//! A hash always refers to the same bytes. An alias is resolved when the entry is applied; see
+//! [`crate::view::Alias`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -34,7 +34,7 @@ impl ComponentHash {
     }
 }
 
-/// The error for a text that is not 64 hexadecimal digits.
+/// The error for a string that is not 64 hexadecimal digits.
 #[derive(Snafu, PartialEq, Eq)]
 #[snafu(display("a component's hash has 64 hexadecimal digits"))]
 pub struct HashError;
@@ -67,7 +67,7 @@ impl fmt::Debug for ComponentHash {
     }
 }
 
-/// The component that a call means.
+/// A reference to the component to call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ComponentRef {
     /// The component that the alias points to when the entry is applied.
@@ -77,7 +77,7 @@ pub enum ComponentRef {
 }
 
 impl ComponentRef {
-    /// Returns the name, if the component is meant by one.
+    /// Returns the alias, if this reference is one.
     pub fn name(&self) -> Option<&Name> {
         match self {
             Self::Name(name) => Some(name),
@@ -86,7 +86,7 @@ impl ComponentRef {
     }
 }
 
-/// The begin of a text that means a hash.
+/// The prefix that marks a string as a hash.
 const HASH_PREFIX: &str = "sha256:";
 
 impl FromStr for ComponentRef {
@@ -99,7 +99,7 @@ impl FromStr for ComponentRef {
         };
         match hash.parse() {
             Ok(hash) => Ok(ComponentRef::Hash(hash)),
-            // As a name it is refused for its colon.
+            // The colon makes it an invalid name too.
             Err(_) => Name::new(text).map(ComponentRef::Name),
         }
     }

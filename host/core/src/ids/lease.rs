@@ -1,13 +1,13 @@
-//! [`LeaseId`]: the name of a lease, which tells the shard of the lease.
+//! [`LeaseId`]: a lease identifier that includes the lease's shard.
 //!
 //! ```text
 //! 63              48 47                                       0
 //! |   shard + 1     |  number: the shard's leases, counted    |     7:2 = 8 << 48 | 2
 //! ```
 //!
-//! Promises that a lease of one shard is not taken for a lease of another. An id without a shard (0 in the
-//! upper bits) belongs to a time to live, which nobody names, or to a lease that an early build granted:
-//! such an id has a meaning on its own shard alone.
+//! Guarantees that leases on different shards cannot be confused. An id without a shard (0 in the
+//! upper bits) is meaningful only on its own shard. It belongs to a TTL, which clients never
+//! reference, or to a lease granted by an early build.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,10 +24,10 @@ use crate::error_text::debug_is_text;
 )]
 pub struct LeaseId(u64);
 
-/// The bits of the number. The shard has the others.
+/// The width of the lease number. The remaining bits hold the shard.
 const NUMBER_BITS: u32 = 48;
 
-/// The error for a text that names no lease.
+/// The error for a string that is not a valid lease id.
 #[derive(Clone, Copy, PartialEq, Eq, Snafu)]
 #[snafu(display("expected a lease such as 7:2, as `aspen lease grant` prints it"))]
 pub struct LeaseIdError;
@@ -35,7 +35,7 @@ pub struct LeaseIdError;
 debug_is_text!(LeaseIdError);
 
 impl LeaseId {
-    /// No lease: the key stays until it is removed.
+    /// No lease: the key does not expire.
     pub const NONE: LeaseId = LeaseId(0);
 
     /// Wraps the number.
@@ -57,7 +57,7 @@ impl LeaseId {
         Self((shard.get() as u64 + 1) << NUMBER_BITS | self.0)
     }
 
-    /// Returns the id without its shard: the number of the lease there.
+    /// Returns the lease number without the shard.
     pub const fn number(self) -> Self {
         Self(self.0 & ((1 << NUMBER_BITS) - 1))
     }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_id_is_printed_as_it_is_read_and_tells_its_shard() {
+    fn lease_id_is_printed_as_it_is_read_and_reports_its_shard() {
         let named = [("7:2", Some(7)), ("0:1", Some(0)), ("255:300", Some(255))];
         for (text, shard) in named.into_iter().chain([("l2", None), ("0", None)]) {
             let id: LeaseId = text.parse().unwrap();

@@ -1,6 +1,6 @@
-//! [`Name`]: a short text that users choose, for a component or a schedule.
+//! [`Name`]: a short, user-chosen name for a component or a schedule.
 //!
-//! Promises that every [`Name`] is within its limits, because none can be made otherwise.
+//! Guarantees by construction that every [`Name`] is valid.
 
 use std::fmt;
 
@@ -10,19 +10,19 @@ use snafu::{Snafu, ensure};
 use crate::error_text::debug_is_text;
 use crate::limits::NAME_BYTES_MAX;
 
-/// A name of a component, a function or a schedule: 1 to 64 of `a-z 0-9 - _ . /`, beginning with a
-/// letter.
+/// A component, function or schedule name: 1 to 64 characters from `a-z 0-9 - _ . /`, starting with
+/// a letter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Name(String);
 
-/// The reasons for which a text is no [`Name`].
+/// A string is not a valid [`Name`].
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum NameError {
     /// Empty, or too long.
     #[snafu(display("name is {bytes} bytes, allowed are 1 to {NAME_BYTES_MAX}"))]
     Length { bytes: usize },
-    /// A character that a name cannot have.
+    /// The name contains an invalid character.
     #[snafu(display(
         "name {name:?} must start with a-z and hold only a-z, 0-9, '-', '_', '.' and '/'"
     ))]

@@ -1,8 +1,8 @@
-//! Numbers with names: shards, nodes, revisions, versions, fuel, times.
+//! Numeric newtypes: shards, nodes, revisions, versions, fuel and timestamps.
 //!
-//! Each is its own type, so a version cannot stand where a revision is meant. Each has one short text,
-//! which logs, scripts and errors share: `s3 n1 r42 v40`. Leaves out arithmetic without a meaning: no
-//! `Add`, no `From<u64>`.
+//! Distinct types prevent passing a version where a revision is expected. Each has one short
+//! format, shared by logs, scripts and errors: `s3 n1 r42 v40`. Out of scope: meaningless
+//! arithmetic, so there is no `Add` or `From<u64>`.
 
 use std::fmt;
 
@@ -37,17 +37,17 @@ macro_rules! number {
 }
 
 number!(
-    /// A shard of the key space, 0-based: one Raft group. Or the system group.
+    /// Identifies a Raft group: a shard of the key space (0-based), or the system group.
     ShardId, u16
 );
 
 number!(
-    /// A node of the cluster, 1-based, never given twice.
+    /// A node id, 1-based and never reused.
     NodeId, u64, "n"
 );
 
 number!(
-    /// The counter of a shard's commits. 0 before the first one.
+    /// A shard's commit counter; 0 before the first commit.
     Revision, u64, "r"
 );
 
@@ -73,8 +73,8 @@ number!(
 pub struct ProfileId(u32);
 
 impl ProfileId {
-    /// The profile of a new shard. A log is applied from its beginning, so a data folder that began
-    /// with another profile is refused. This number changes only while there is no release.
+    /// The profile of a new shard. Logs are replayed from the start, so a data directory created
+    /// with another profile is rejected. This number may change only before the first release.
     pub const FIRST: ProfileId = ProfileId(1);
 
     /// Wraps the number.
@@ -100,7 +100,7 @@ impl fmt::Display for ProfileId {
 }
 
 number!(
-    /// Entry time: milliseconds since 1970-01-01 UTC as stamped by a leader; never goes back.
+    /// Entry time: milliseconds since 1970-01-01 UTC, assigned by a leader. It never decreases.
     Timestamp, u64, "t"
 );
 
@@ -110,8 +110,8 @@ number!(
 );
 
 number!(
-    /// A view that stays open, for a scan that is consistent across shards. A random number, so
-    /// that no client reads another client's view by mistake.
+    /// The id of an open read view for a snapshot scan. It is random, so clients cannot read each
+    /// other's views by mistake.
     ViewId, u64, "w"
 );
 

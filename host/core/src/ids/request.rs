@@ -1,7 +1,7 @@
 //! The ids of requests and of attempts: [`RequestId`] and [`TxnId`].
 //!
-//! A request id makes a repeat of the request harmless; the rules are those of sessions
-//! (`state/session.rs`). A transaction id names one attempt at a transaction across shards.
+//! A request id makes retries idempotent; see `state/session.rs`. A transaction id identifies one
+//! attempt at a cross-shard transaction.
 
 use std::fmt;
 
@@ -28,14 +28,14 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// The id of one attempt at a transaction across shards. Ordered by age.
+/// The id of one attempt at a cross-shard transaction. Ordered by age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TxnId {
     /// Entry time of the coordinator's shard when the attempt began.
     pub begun: Timestamp,
     /// The shard that decides.
     pub coordinator: ShardId,
-    /// A random number: tells apart attempts that began together.
+    /// A random number that distinguishes attempts with the same start time.
     pub nonce: u64,
 }
 

@@ -1,18 +1,17 @@
-//! Escapes: how a text stands for any bytes.
+//! Escape sequences for representing arbitrary bytes as text.
 //!
-//! Behind a backslash `n`, `r`, `t`, `"`, `'` and another backslash stand for one byte each, `xNN` for the
-//! byte of this number, and `u{N}` for the character of this number. Promises that [`unescape`] reads back
-//! the text of [`escape`], which is how keys are printed. Leaves out blanks: they belong to the reader of a
-//! whole line.
+//! After a backslash, `n`, `r`, `t`, `"`, `'` and a second backslash each denote one byte, `xNN` a
+//! byte in hex, and `u{N}` a Unicode code point. Guarantees that [`unescape`] inverts [`escape`],
+//! which is used to print keys. Out of scope: whitespace, which the line parser handles.
 
 use snafu::{OptionExt, Snafu};
 
 use crate::error_text::debug_is_text;
 
-/// The error for a backslash that begins no escape.
+/// The error for an invalid escape sequence.
 #[derive(Clone, Snafu, PartialEq, Eq)]
 #[snafu(display(
-    r#"\{found} is no escape: those are \n \r \t \" \' \xNN \u{{N}}, and \\ for a backslash"#
+    r#"\{found} is not an escape: those are \n \r \t \" \' \xNN \u{{N}}, and \\ for a backslash"#
 ))]
 pub struct EscapeError {
     found: String,
@@ -20,8 +19,8 @@ pub struct EscapeError {
 
 debug_is_text!(EscapeError);
 
-/// Returns bytes as text: letters of any language as they are; control characters, double quotes, backslashes
-/// and bytes that are no UTF-8 as escapes.
+/// Formats bytes as text, escaping control characters, double quotes, backslashes and invalid
+/// UTF-8. Letters in any script are unchanged.
 pub fn escape(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
@@ -37,7 +36,7 @@ pub fn escape(bytes: &[u8]) -> String {
     text
 }
 
-/// Returns the bytes of a text with escapes.
+/// Decodes an escaped string to bytes.
 pub fn unescape(text: &str) -> Result<Vec<u8>, EscapeError> {
     let (mut bytes, mut rest) = (vec![], text.as_bytes());
     while let [first, behind @ ..] = rest {
@@ -52,7 +51,7 @@ pub fn unescape(text: &str) -> Result<Vec<u8>, EscapeError> {
     Ok(bytes)
 }
 
-/// Reads the escape behind a backslash, adds its bytes, and returns the text behind the escape.
+/// Parses the escape after a backslash, appends its bytes, and returns the remaining text.
 pub fn read_escape<'a>(text: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], EscapeError> {
     let shown = &text[..text.len().min(if text.starts_with(b"x") { 3 } else { 1 })];
     let no_escape = || EscapeSnafu { found: String::from_utf8_lossy(shown) };
@@ -110,7 +109,7 @@ mod tests {
         check(r"C:\\new \u{e9}\u{1F600}\n", "C:\\new \u{e9}\u{1F600}\n");
         let refused = |text: &str, found: &str| {
             let error = unescape(text).unwrap_err().to_string();
-            assert!(error.starts_with(&format!(r"{found} is no escape")), "{error}");
+            assert!(error.starts_with(&format!(r"{found} is not an escape")), "{error}");
         };
         refused(r"C:\dir", r"\d");
         refused(r"a\", r"\");

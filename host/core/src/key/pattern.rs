@@ -1,4 +1,4 @@
-//! [`Pattern`]: one key or name, or all that begin alike.
+//! [`Pattern`]: an exact or prefix match on keys or names.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,10 +11,10 @@ use crate::error_text::debug_is_text;
 use crate::key::{EscapeError, Key, KeyRange, escape, unescape};
 use crate::limits::KEY_BYTES_MAX;
 
-/// One key or name, or all that begin alike.
+/// An exact or prefix match on keys or names.
 ///
-/// As text: the key as it is printed, with a `*` at the end for all that begin so. `*` alone stands for all; a `*` of the
-/// key itself is written `\x2a`. Serialized as its text.
+/// Written as the printed key, with a trailing `*` for a prefix. A lone `*` matches everything; a
+/// literal `*` is written `\x2a`. Serialized as this string.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Pattern {
@@ -22,10 +22,10 @@ pub struct Pattern {
     is_prefix: bool,
 }
 
-/// The reasons for which a text is no [`Pattern`].
+/// A string is not a valid [`Pattern`].
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum PatternError {
-    /// Nothing has an empty key or name.
+    /// The pattern is empty.
     #[snafu(display("a pattern is empty: * stands for all"))]
     Empty,
     /// A star that is not the last character.
@@ -33,7 +33,7 @@ pub enum PatternError {
     Star { text: String },
     #[snafu(display("{source}"))]
     Escape { source: EscapeError },
-    /// No key is so long.
+    /// The pattern exceeds the maximum key length.
     #[snafu(display("a pattern is {bytes} bytes, limit is {KEY_BYTES_MAX}"))]
     Long { bytes: usize },
 }
@@ -41,29 +41,29 @@ pub enum PatternError {
 debug_is_text!(PatternError);
 
 impl Pattern {
-    /// Returns the pattern of all keys and names.
+    /// Returns the pattern that matches all keys and names.
     pub fn all() -> Pattern {
         Pattern { begin: Bytes::new(), is_prefix: true }
     }
 
-    /// Returns the pattern of one key.
+    /// Returns a pattern that matches exactly one key.
     pub fn of_key(key: &Key) -> Pattern {
         Pattern { begin: key.clone().into(), is_prefix: false }
     }
 
-    /// Returns the pattern of one name.
+    /// Returns a pattern that matches exactly one name.
     pub fn of_name(name: &str) -> Pattern {
         Pattern { begin: Bytes::copy_from_slice(name.as_bytes()), is_prefix: false }
     }
 
-    /// Returns the narrowest pattern that has every key of a range, whether the keys exist or not.
+    /// Returns the narrowest pattern that matches every possible key in a range.
     pub fn around(range: &KeyRange) -> Pattern {
         let begin = |bytes| range.start.slice(..bytes);
         let alike = range.end.iter().flat_map(|end| range.start.iter().zip(end.iter()));
         // A bound may be longer than any key. A pattern may not: it could not be decoded.
         let longest = range.start.len().min(KEY_BYTES_MAX);
         let mut bytes = alike.take(longest).take_while(|(start, end)| start == end).count();
-        // A longer beginning has fewer keys.
+        // A longer prefix matches fewer keys.
         while bytes < longest && ends_within(range, &KeyRange::prefix(begin(bytes + 1))) {
             bytes += 1;
         }
@@ -74,27 +74,27 @@ impl Pattern {
         Pattern { begin: begin(bytes), is_prefix: !is_key }
     }
 
-    /// Returns the bytes with which all keys or names of the pattern begin.
+    /// Returns the prefix shared by all matching keys or names.
     pub fn begin(&self) -> &[u8] {
         &self.begin
     }
 
-    /// Returns the pattern of all that begins as this pattern does.
+    /// Converts this pattern to a prefix pattern.
     pub fn to_prefix(&self) -> Pattern {
         Pattern { begin: self.begin.clone(), is_prefix: true }
     }
 
-    /// Returns the range of all keys that begin as this pattern does.
+    /// Returns the range of all keys with this pattern's prefix.
     pub fn prefix_range(&self) -> KeyRange {
         KeyRange::prefix(self.begin.clone())
     }
 
-    /// Returns true for the pattern of all keys and names.
+    /// Returns true if the pattern matches everything.
     pub fn is_all(&self) -> bool {
         self.is_prefix && self.begin.is_empty()
     }
 
-    /// Returns true if this pattern has every key or name that `other` has.
+    /// Returns true if this pattern matches everything that `other` does.
     pub fn includes(&self, other: &Pattern) -> bool {
         match self.is_prefix {
             true => other.begin.starts_with(&self.begin),

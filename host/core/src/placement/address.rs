@@ -1,14 +1,14 @@
-//! The text of a node's address in the placement map: `hex@host:port`.
+//! The format of node addresses in the placement map: `hex@host:port`.
 //!
-//! The host is an IP address, or a name that is resolved at each dial. Only the key says which node it
-//! is: one key is one node. Leaves out the address as a type, which `aspen-net` has.
+//! The host is an IP address, or a name that is resolved on each dial. Only the key identifies the
+//! node. Out of scope: the address type (`aspen-net`).
 
 use std::net::SocketAddr;
 
-/// Characters of a host name, as DNS has it.
+/// Maximum length of a DNS host name.
 const NAME_CHARS_MAX: usize = 253;
 
-/// Returns the key in a node's address; `None` if the text is no address.
+/// Returns the key in a node address, or `None` if the address is invalid.
 pub fn key_of(address: &str) -> Option<&str> {
     let (key, at) = address.split_once('@')?;
     let is_key = key.len() == 64 && key.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -19,8 +19,8 @@ pub fn key_of(address: &str) -> Option<&str> {
     (is_key && (at.parse::<SocketAddr>().is_ok() || is_named())).then_some(key)
 }
 
-/// Returns true if the text can be the name of a machine: letters, digits, `-`, `_` and `.`, and a last
-/// part that is no number, so that a mistyped IP address is none.
+/// Returns true for a valid host name: letters, digits, `-`, `_` and `.`. The last label must not
+/// be numeric, which rules out mistyped IP addresses.
 pub fn is_host_name(text: &str) -> bool {
     let is_part = |part: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);

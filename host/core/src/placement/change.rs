@@ -1,12 +1,12 @@
-//! Changes of the placement map, and the first map of a cluster.
+//! The initial placement map, and changes to it.
 //!
-//! A change (add a node, remove one, move a replica, rebalance) sets targets, in one step. The replicas
-//! then move in the background. A crash does not interrupt the move: the next leader of the shard goes
-//! on from the map.
+//! A change (adding or removing a node, moving a replica, or rebalancing) sets targets atomically.
+//! Replicas then move in the background. After a crash, the shard's next leader resumes the move
+//! from the map.
 //!
-//! Promises that a change is refused if it would leave a shard without a working majority, that after
-//! `initial` and `rebalance` the numbers of replicas per node differ by one at most, that each decision
-//! depends only on the map and on the nodes that answer, and that no node id is given twice.
+//! Guarantees that a change is rejected if it would leave a shard without a quorum, and that
+//! replica counts per node differ by at most one after `initial` and `rebalance`. Decisions depend
+//! only on the map and the set of live nodes. Node ids are never reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,15 +18,15 @@ use crate::limits::{NODES_MAX, REPLICATION_FACTORS};
 use crate::placement::address::key_of;
 use crate::placement::map::{PlacedNode, Placement, Replicas};
 
-/// A change of the placement map.
+/// A change to the placement map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacementChange {
-    /// Add a node. Each shard with fewer replicas than the factor gets one there.
+    /// Add a node. Each under-replicated shard gets a replica on it.
     AddNode {
         /// The key and address of the node, `hex@host:port`.
         address: String,
     },
-    /// Move a node's replicas to other nodes, as far as there are any, then remove the node.
+    /// Move a node's replicas to other nodes where possible, then remove the node.
     RemoveNode {
         node: NodeId,
         /// Remove a healthy node even if another is down, or none can take its replicas.
@@ -35,7 +35,7 @@ pub enum PlacementChange {
     /// Move a replica of a shard.
     Move {
         shard: ShardId,
-        /// The node that loses the replica; `None`: the one with the most replicas.
+        /// The source node; defaults to the one with the most replicas.
         from: Option<NodeId>,
         /// The node that gets the replica.
         to: NodeId,
@@ -44,20 +44,20 @@ pub enum PlacementChange {
     Rebalance,
 }
 
-/// The reasons for which a change of the placement map is refused.
+/// A placement change was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Snafu)]
 pub enum PlacementError {
     #[snafu(display("node {node}"))]
     NoNode { node: NodeId },
     #[snafu(display("shard {shard}"))]
     NoShard { shard: ShardId },
-    /// The cluster has as many nodes as it can have.
+    /// The cluster has reached its node limit.
     #[snafu(display("the cluster has {NODES_MAX} nodes, no more fit"))]
     Full,
-    /// A text that is not `hex@host:port`.
-    #[snafu(display("{address:?} is no node address (hex@host:port)"))]
+    /// The address does not match `hex@host:port`.
+    #[snafu(display("{address:?} is not a node address (hex@host:port)"))]
     BadAddress { address: String },
-    /// The key is that of another node: one key is one node.
+    /// The key already belongs to another node.
     #[snafu(display("that key is node {node} at {address}; remove it first"))]
     KnownKey {
         /// The node with that key.
@@ -68,30 +68,31 @@ pub enum PlacementError {
     /// The node is the last one.
     #[snafu(display("{node} is the only node; removing it would end the cluster"))]
     OnlyNode { node: NodeId },
-    /// Too few nodes answer.
+    /// Too few nodes are responding.
     #[snafu(display(
         "without {node} only {working} of {of} replicas of {shard} would answer: no majority"
     ))]
     NoMajority {
-        /// The node that would go.
+        /// The node to be removed.
         node: NodeId,
         shard: ShardId,
-        /// Replicas on nodes that answer.
+        /// Replicas on responding nodes.
         working: usize,
         /// All replicas.
         of: usize,
     },
-    /// A healthy node would go while another one is down.
+    /// A healthy node would be removed while another is down.
     #[snafu(display(
         "{node} is healthy and {down} does not answer: start or remove {down} first, or use --force"
     ))]
     OtherDown { node: NodeId, down: NodeId },
     /// No other node can take the replicas of a healthy node.
     #[snafu(display(
-        "without {node} a shard would have only {replicas} of its replicas: add a node first, or use --force"
+        "without {node} a shard would have only {replicas} of its replicas: add a node first, or \
+         use --force"
     ))]
     FewerReplicas { node: NodeId, replicas: usize },
-    /// The shard's replicas move already: one change of a shard at a time.
+    /// The shard already has a move in progress.
     #[snafu(display("{shard} is on its way already: wait until its replicas have arrived"))]
     OnItsWay { shard: ShardId },
     /// The node has a replica already.
@@ -100,7 +101,7 @@ pub enum PlacementError {
     /// The node has no replica to move.
     #[snafu(display("{shard} has no replica on {node}"))]
     NotThere { shard: ShardId, node: NodeId },
-    /// A node that is being removed gets no replica.
+    /// A node that is being removed cannot receive replicas.
     #[snafu(display("{node} is being removed"))]
     Leaves { node: NodeId },
     /// A shard cannot have this many replicas.
@@ -109,8 +110,7 @@ pub enum PlacementError {
 }
 
 impl Placement {
-    /// Makes the map of a new cluster: `factor` replicas of each shard, or as many as there are
-    /// nodes.
+    /// Creates a new cluster's map, with `factor` replicas per shard, capped at the node count.
     pub fn initial(
         nodes: impl IntoIterator<Item = (NodeId, String)>,
         shards: u16,
@@ -121,7 +121,7 @@ impl Placement {
         let nodes: BTreeMap<NodeId, PlacedNode> = nodes.into_iter().map(place).collect();
         let ids: Vec<NodeId> = nodes.keys().copied().collect();
         let each = usize::from(factor).min(ids.len());
-        // One row of all replicas, dealt to the nodes in turn.
+        // Assign replicas to nodes round-robin.
         let deal = |shard: usize| {
             let mut on: Vec<NodeId> =
                 (0..each).map(|at| ids[(shard * each + at) % ids.len()]).collect();
@@ -133,8 +133,8 @@ impl Placement {
         Ok(Placement { factor, last_node, nodes, shards })
     }
 
-    /// Makes a change; `alive` are the nodes that answer. A repeat of a change that is done, or
-    /// under way, changes nothing. Returns the node that the change adds.
+    /// Applies a change, given the `alive` nodes. Repeating a completed or ongoing change has no
+    /// effect. Returns the added node, if any.
     pub fn change(
         &mut self,
         change: &PlacementChange,
@@ -227,8 +227,7 @@ impl Placement {
         Ok(())
     }
 
-    /// Returns the node with the fewest replicas, of those that could take one more replica of the
-    /// shard at `at`.
+    /// Returns the node with the fewest replicas that could host the shard at index `at`.
     fn emptiest(&self, at: usize, alive: &BTreeSet<NodeId>) -> Option<NodeId> {
         let (counts, has) = (self.counts(), self.shards[at].all());
         let can = |(id, node): &(&NodeId, &PlacedNode)| {
@@ -249,7 +248,7 @@ impl Placement {
         ensure!(!placed.leaves, LeavesSnafu { node: to });
         let Replicas { now, target, .. } = replicas;
         if target.contains(&to) && from.is_none_or(|from| !target.contains(&from)) {
-            // The same move again, after an interruption, or the replica is on that node already.
+            // This is a retry of an interrupted move, or the replica is already there.
             return Ok(());
         }
         ensure!(replicas.is_settled(), OnItsWaySnafu { shard });
@@ -267,9 +266,10 @@ impl Placement {
         Ok(())
     }
 
-    /// Gives each shard the replicas that it lacks, and sets targets that even out the numbers, with as few moves as possible.
+    /// Adds missing replicas, and sets targets that balance the counts with as few moves as
+    /// possible.
     fn rebalance(&mut self, alive: &BTreeSet<NodeId>) {
-        // A shard that is on its way is left alone.
+        // Skip shards with a move in progress.
         let settled: Vec<bool> = self.shards.iter().map(Replicas::is_settled).collect();
         // A node may have been removed while one that could take its replicas did not answer.
         for at in (0..self.shards.len()).filter(|at| settled[*at]) {
@@ -292,7 +292,7 @@ impl Placement {
                 Some((gain, at, *from, *to))
             };
             let steps = self.shards.iter().enumerate().filter_map(step);
-            // The largest difference first; of equal ones the first shard.
+            // Pick the largest difference, breaking ties by lowest shard.
             let best = steps.max_by_key(|(gain, at, ..)| (*gain, std::cmp::Reverse(*at)));
             let Some((_, at, from, to)) = best else { return };
             let target = &mut self.shards[at].target;
@@ -303,7 +303,7 @@ impl Placement {
     }
 }
 
-/// Refuses if `node` goes and fewer than a majority of `replicas` answer.
+/// Rejects the removal of `node` if fewer than a quorum of `replicas` would be responding.
 fn majority(
     node: NodeId,
     shard: ShardId,

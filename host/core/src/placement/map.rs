@@ -6,17 +6,17 @@
 //! s1      n1 n2 n3       n2 n3 n4    n1 moves to n4     and joint membership changes
 //! ```
 //!
-//! The map is the value of one key of the system group, which has a replica on every node. The version of
-//! that key is the epoch of the map. The members of a shard are those of its Raft group: the map says
-//! which members the shard shall have, and where a client looks for them.
+//! The map is stored under one key in the system group, which has a replica on every node. That
+//! key's version is the map's epoch. Raft membership is authoritative; the map gives each shard's
+//! desired members and directs clients to them.
 //!
-//! Leaves out how the map changes (`change.rs`).
+//! Out of scope: changing the map (`change.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::defect::{Defect, is_planted};
+use crate::bug::{Bug, is_injected};
 use crate::ids::{NodeId, ShardId};
 
 /// The key of the placement map in the system group.
@@ -25,32 +25,32 @@ pub const PLACEMENT_KEY: &str = "placement";
 /// The nodes and the replicas of each shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Replicas that each shard shall have, as far as there are nodes.
+    /// The target number of replicas per shard, if there are enough nodes.
     pub factor: u8,
-    /// The highest id that a node ever got.
+    /// The highest node id ever assigned.
     pub last_node: NodeId,
     pub nodes: BTreeMap<NodeId, PlacedNode>,
-    /// The replicas of each shard, in order of shards.
+    /// The replicas of each shard, in shard order.
     pub shards: Vec<Replicas>,
 }
 
-/// A node of the placement map.
+/// A node in the placement map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacedNode {
     /// The key and address of the node, `hex@host:port`.
     pub address: String,
-    /// True while the node is being removed: it gets no replica, and goes when it has none left.
+    /// True while the node is draining. It gets no new replicas and is removed once it has none.
     pub leaves: bool,
 }
 
-/// The nodes of a shard's replicas, in order of ids.
+/// The nodes that host a shard, sorted by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replicas {
-    /// The nodes that have a replica now, as the shard's leader reported last.
+    /// The current replicas, as last reported by the shard's leader.
     pub now: Vec<NodeId>,
-    /// The nodes that shall have a replica.
+    /// The nodes that should have a replica.
     pub target: Vec<NodeId>,
-    /// The number of changes of `now`; 0: the replicas are those of the cluster's founding.
+    /// The number of changes to `now`; 0 means unchanged since bootstrap.
     pub changes: u64,
 }
 
@@ -60,7 +60,7 @@ impl Replicas {
         self.now == self.target
     }
 
-    /// Returns every node that has or gets a replica.
+    /// Returns all current and target nodes.
     pub fn all(&self) -> BTreeSet<NodeId> {
         self.now.iter().chain(&self.target).copied().collect()
     }
@@ -71,9 +71,9 @@ impl Placement {
         self.shards.get(usize::from(shard.get()))
     }
 
-    /// True if `node` has or gets a replica of `shard`.
+    /// True if `node` is a current or target replica of `shard`.
     pub fn hosts(&self, node: NodeId, shard: ShardId) -> bool {
-        if is_planted(Defect::DeleteUnasked) {
+        if is_injected(Bug::DeleteUnasked) {
             return self.replicas(shard).is_some_and(|replicas| replicas.target.contains(&node));
         }
         let has = |it: &Replicas| it.now.contains(&node) || it.target.contains(&node);
@@ -89,19 +89,18 @@ impl Placement {
         Some(&self.nodes.get(&node)?.address)
     }
 
-    /// True if `node` was a member and is none any more: no id is given twice. A map that is older than
-    /// the node says false.
+    /// True if `node` has been removed; ids are never reused. False if the map predates the node.
     pub fn has_removed(&self, node: NodeId) -> bool {
         self.last_node >= node && !self.nodes.contains_key(&node)
     }
 
-    /// True if `node` is in the map and has every replica that it shall have.
+    /// True if `node` is in the map and has all its target replicas.
     pub fn has_arrived(&self, node: NodeId) -> bool {
         let waits = |shard: &Replicas| shard.target.contains(&node) && !shard.now.contains(&node);
         self.nodes.contains_key(&node) && !self.shards.iter().any(waits)
     }
 
-    /// Returns the number of replicas that each node shall have.
+    /// Returns each node's target replica count.
     pub fn counts(&self) -> BTreeMap<NodeId, usize> {
         let mut counts: BTreeMap<NodeId, usize> = self.nodes.keys().map(|id| (*id, 0)).collect();
         for node in self.shards.iter().flat_map(|shard| &shard.target) {
@@ -122,7 +121,7 @@ impl Placement {
         true
     }
 
-    /// Removes the nodes that leave and have no replica left. Returns true if there was one.
+    /// Removes draining nodes that have no replicas left. Returns true if any were removed.
     pub fn let_go(&mut self) -> bool {
         let busy: BTreeSet<NodeId> = self.shards.iter().flat_map(Replicas::all).collect();
         let before = self.nodes.len();

@@ -1,10 +1,10 @@
 //! [`ShardRouter`]: the map from keys to shards.
 //!
-//! Shard = jump consistent hash of the SeaHash of the key's *tag*. The tag is the part inside the
-//! first `{...}` that is not empty, else the whole key. So keys with one tag live together. Promises that
-//! the mapping never changes (golden vectors), and that growing from n to n+1 shards moves only 1/(n+1)
-//! of the tags, all of them to the new shard.
-//! Source: Lamping and Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm", 2014.
+//! The shard is the jump consistent hash of the SeaHash of the key's *tag*. The tag is the content
+//! of the first non-empty `{...}`, or else the whole key, so keys with the same tag are colocated.
+//! Guarantees that the mapping never changes (golden vectors), and that growing from n to n+1
+//! shards moves only 1/(n+1) of the tags, all to the new shard. Source: Lamping and Veach, "A Fast,
+//! Minimal Memory, Consistent Hash Algorithm", 2014.
 
 use snafu::{Snafu, ensure};
 
@@ -22,8 +22,8 @@ pub fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Returns the tag that all keys of `range` have, if the range decides it: the range holds a single
-/// key, or lies behind a whole `{tag}`.
+/// Returns the tag shared by all keys in `range`, if the range is a single key or its common prefix
+/// contains a complete `{tag}`.
 pub fn range_tag(range: &KeyRange) -> Option<&[u8]> {
     if range.end.as_ref().and_then(|end| end.strip_suffix(&[0])) == Some(&range.start[..]) {
         return Some(tag(&range.start));
@@ -50,7 +50,7 @@ pub struct ShardRouter {
     shards: u16,
 }
 
-/// The error for a number of shards that no cluster has.
+/// The error for an unsupported shard count.
 #[derive(Debug, Snafu)]
 #[snafu(display("a cluster has 1 to {SHARDS_MAX} shards, not {shards}"))]
 pub struct ShardCountError {
@@ -58,7 +58,7 @@ pub struct ShardCountError {
 }
 
 impl ShardRouter {
-    /// Makes a router for this many shards.
+    /// Creates a router for the given shard count.
     pub fn new(shards: u16) -> Result<Self, ShardCountError> {
         ensure!((1..=SHARDS_MAX).contains(&shards), ShardCountSnafu { shards });
         Ok(Self { shards })
@@ -73,8 +73,8 @@ impl ShardRouter {
         ShardId::new(jump(tag_hash(key), self.shards))
     }
 
-    /// Returns the one shard that all keys of `range` live on, if the range decides it: there is
-    /// only one shard, the range holds one key alone, or the range lies behind a whole `{tag}`.
+    /// Returns the shard that holds all of `range`, if there is only one shard, the range is a
+    /// single key, or its common prefix contains a complete `{tag}`.
     pub fn range_shard(&self, range: &KeyRange) -> Option<ShardId> {
         let shard = |tag| ShardId::new(jump(seahash::hash(tag), self.shards));
         self.only().or_else(|| range_tag(range).map(shard))
@@ -91,7 +91,7 @@ impl ShardRouter {
     }
 }
 
-/// The paper's algorithm. The division is IEEE 754 double, exact to the bit on every machine.
+/// The paper's algorithm. IEEE 754 double division is bit-exact on every machine.
 fn jump(mut hash: u64, buckets: u16) -> u16 {
     let (mut bucket, mut next) = (0i64, 0i64);
     while next < i64::from(buckets) {
@@ -141,7 +141,7 @@ mod tests {
         check("}{a}", "a");
     }
 
-    /// Data already stored is found by this mapping: it can never change.
+    /// Stored data is located through this mapping, so it must never change.
     #[test]
     fn sharding_mapping_is_pinned() {
         let of = |key: &str, shards| ShardRouter::new(shards).unwrap().shard(key.as_bytes()).get();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Tenant;
-use crate::defect::{Defect, is_planted};
+use crate::bug::{Bug, is_injected};
 use crate::function::Call;
 use crate::ids::{
     Caller, ComponentHash, LeaseId, Name, Owner, ProfileId, RequestId, Revision, Timestamp, TxnId,
@@ -21,11 +21,11 @@ use crate::transaction::Transact;
 use crate::two_phase::{Decide, Decision, Finish, Prepare};
 use crate::view::Record;
 
-/// One entry of a shard's log: a command, and everything else that its outcome depends on.
+/// An entry in a shard's log: a command and all other inputs to its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The clock of the leader that proposed the entry. Entry time is the highest stamp so far, or a later time that
-    /// a command follows: see [`Command::follows`].
+    /// The clock of the leader that proposed the entry. Entry time is the highest stamp so far, or
+    /// a later time that a command follows: see [`Command::follows`].
     pub stamp: Timestamp,
     /// A random number for guests, drawn by the leader that proposed the entry.
     pub seed: u64,
@@ -33,8 +33,7 @@ pub struct Entry {
     pub caller: Caller,
     /// The client's principal; `None` for an administrator or a node.
     pub tenant: Option<Tenant>,
-    /// Makes a repeat of this request harmless. `None` only for commands whose repeat is harmless
-    /// by nature.
+    /// Deduplicates retries. `None` only for inherently idempotent commands.
     pub request: Option<RequestId>,
     pub command: Command,
 }
@@ -42,9 +41,9 @@ pub struct Entry {
 /// The effect of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Opens a session. A repeat opens another one, which later expires.
+    /// Opens a session. A retry opens a second one, which eventually expires.
     OpenSession,
-    /// Checks, then writes, all or nothing.
+    /// Validates reads and applies writes atomically.
     Transact(Transact),
     /// Runs a function and applies its writes.
     Call(Call),
@@ -52,12 +51,12 @@ pub enum Command {
     Upload(Upload),
     /// Stores a part of a component that is too large for one entry.
     UploadPart(UploadPart),
-    /// Joins the parts and points an alias to the component. Before the leader proposes this, the leader
-    /// and the replicas read the parts from their states, check and compile them. Apply joins the
-    /// parts, compares the hash, stores the component, points the name and removes the parts.
+    /// Assembles the parts and points an alias to the component. Before this is proposed, the
+    /// leader and replicas read, validate and compile their stored parts. Applying it concatenates
+    /// the parts, verifies the hash, stores the component, updates the alias and removes the parts.
     FinishUpload {
         name: Name,
-        /// The hash of the whole.
+        /// The hash of the complete component.
         component: ComponentHash,
     },
     /// Points an alias to a stored component.
@@ -71,75 +70,75 @@ pub enum Command {
     },
     /// Sends a share of an alias's calls to another stored component.
     Canary {
-        /// The alias; it exists.
+        /// An existing alias.
         name: Name,
-        /// The component, and the share of a hundred tags of keys; `None` ends the canary.
+        /// The component and its percentage of key tags; `None` removes the canary.
         canary: Option<(ComponentHash, u8)>,
         /// As in [`Command::Point`].
         source: Option<Name>,
     },
-    /// Removes an alias, and the components that no other alias mentions.
+    /// Removes an alias and any components that no other alias references.
     RemoveName { name: Name },
-    /// Makes a call later, once or repeatedly.
+    /// Schedules a one-time or recurring call.
     Schedule(NewSchedule),
-    /// Ends a schedule.
+    /// Cancels a schedule.
     Unschedule {
         /// The name on this shard.
         name: Name,
     },
-    /// Checks and locks this shard's part of a transaction across shards. Proposed by nodes.
+    /// Validates and locks this shard's part of a cross-shard transaction. Proposed by nodes.
     Prepare(Prepare),
-    /// Decides a transaction across shards that this shard coordinates. Proposed by nodes.
+    /// Decides a cross-shard transaction that this shard coordinates. Proposed by nodes.
     Decide(Decide),
     /// Applies a decision on this shard. Proposed by nodes.
     Finish(Finish),
-    /// Ends a request for a transaction across shards that did nothing, with this answer: no other
-    /// attempt at the request commits from here on. On the coordinator's shard; proposed by nodes.
+    /// Records the final outcome of a cross-shard request that had no effect, so that no other
+    /// attempt can commit. Proposed by nodes on the coordinator's shard.
     Conclude(Box<Outcome>),
     /// Forgets decisions that every shard has applied. Proposed by nodes.
     Forget(Vec<TxnId>),
-    /// Does nothing besides its stamp: everything that is due expires, and a new quota counts some keys.
-    /// Proposed by the leader itself.
+    /// Advances entry time, which triggers expiration and lets a new quota count more keys.
+    /// Proposed by the leader.
     Tick,
-    /// Changes the profile of the shard's functions. Proposed by the leader, once every replica
-    /// said that it knows the profile.
+    /// Changes the shard's function profile. Proposed by the leader once every replica has reported
+    /// support for it.
     SwitchProfile(ProfileId),
-    /// Does nothing besides its stamp: each replica hashes its state as of this entry, for
-    /// comparison. Proposed by the leader when a client asks for it.
+    /// Makes each replica hash its state as of this entry; only entry time changes. Proposed by the
+    /// leader at a client's request.
     Verify,
-    /// Says that the shard had no service until now: leases get time to be kept alive before any of them
-    /// ends. Proposed by the leader before everything else.
+    /// Records the end of an outage and gives clients time to renew leases before any expire.
+    /// Proposed by the leader before any other command.
     Resume {
-        /// Milliseconds without service; more than since the last entry counts as that.
+        /// The outage in milliseconds, capped at the time since the last entry.
         gap_ms: u64,
     },
     /// Changes the bounds of the shard's change log.
     Retain(Retention),
-    /// Does nothing besides its stamp. Proposed by the leader.
+    /// Only advances entry time. Proposed by the leader.
     Noop,
-    /// Adds a part of a backup to a shard that serves nobody yet.
+    /// Loads part of a backup into a shard that is not yet serving clients.
     Restore(Box<RestoredPart>),
     /// Bounds the data under a prefix.
     SetQuota {
-        /// The keys: all that begin as the pattern does.
+        /// The key prefix to limit.
         prefix: Pattern,
-        /// The limit of all shards together; `None` removes the quota.
+        /// The total limit across all shards; `None` removes the quota.
         limit: Option<QuotaLimit>,
     },
-    /// Lets the paused schedules run.
+    /// Resumes paused schedules.
     Unpause,
     /// Runs or pauses a schedule that is due. Proposed by the leader.
     RunSchedule(ScheduledRun),
-    /// Ends the sessions, schedules and unfinished uploads of a tenant.
+    /// Removes a tenant's sessions, schedules and unfinished uploads.
     Release {
         owner: Owner,
-        /// Also ends its leases and times to live, which deletes their keys.
+        /// Also expires its leases and TTLs, which deletes their keys.
         leases: bool,
     },
 }
 
 impl Command {
-    /// True if a client may ask for the command.
+    /// True if clients may submit the command.
     pub fn is_for_clients(&self) -> bool {
         match self {
             Command::OpenSession | Command::Transact(_) | Command::Unpause => true,
@@ -156,18 +155,18 @@ impl Command {
         }
     }
 
-    /// True if the command gives a name a component.
+    /// True if the command assigns a component to an alias.
     pub fn deploys(&self) -> bool {
         use Command::{Canary, FinishUpload, Point, Upload};
         matches!(self, Upload(_) | FinishUpload { .. } | Point { .. } | Canary { .. })
     }
 
-    /// Returns the time that another shard has reached before this command, which is a step of a transaction across
-    /// shards: entry time rises to it.
+    /// For a step of a cross-shard transaction, returns the time that another shard has already
+    /// reached. Entry time advances to it.
     pub fn follows(&self) -> Option<Timestamp> {
         match self {
-            Command::Decide(_) if is_planted(Defect::IgnoreVotes) => None,
-            Command::Finish(_) if is_planted(Defect::SlowFinish) => None,
+            Command::Decide(_) if is_injected(Bug::IgnoreVotes) => None,
+            Command::Finish(_) if is_injected(Bug::SlowFinish) => None,
             Command::Decide(Decide { decision: Decision::Commit { time, .. }, .. }) => Some(*time),
             Command::Finish(finish) => finish.time,
             _ => None,
@@ -175,7 +174,7 @@ impl Command {
     }
 }
 
-/// Prints a short text for the kind of the command.
+/// Formats a short label for the command type.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -199,7 +198,7 @@ impl fmt::Display for Command {
             Command::Unschedule { .. } => "end a schedule",
             Command::SwitchProfile(_) => "switch the profile of functions",
             Command::Verify => "hash the state",
-            Command::Resume { .. } => "go on after a gap without service",
+            Command::Resume { .. } => "resume after an outage",
             Command::Retain(_) => "change the retention of changes",
             Command::SetQuota { .. } => "set or remove a quota",
             Command::Unpause => "let paused schedules run",
@@ -218,38 +217,39 @@ pub struct Upload {
     pub bytes: Bytes,
 }
 
-/// A part of an upload. One that is not the next changes nothing.
+/// One part of an upload. Out-of-order parts are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadPart {
-    /// The hash of the whole.
+    /// The hash of the complete component.
     pub component: ComponentHash,
-    /// Bytes of the whole.
+    /// The total size in bytes.
     pub total: u64,
-    /// The offset in the whole at which this part begins.
+    /// The byte offset of this part.
     pub offset: u64,
     /// Up to [`crate::limits::UPLOAD_PART_BYTES_MAX`] bytes.
     pub bytes: Bytes,
 }
 
-/// A part of a shard, as a backup has it.
+/// Part of a shard's data from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredPart {
-    /// The revision of the shard, which no record is above.
+    /// The shard's revision; no record has a higher one.
     pub revision: Revision,
     /// New leases of the shard get higher numbers than this.
     pub last_lease: LeaseId,
-    /// At least those of the records. They are due at [`Self::DUE`] and the time that they have left.
+    /// Includes every lease that the records use. Each is due at [`Self::DUE`] plus its remaining
+    /// TTL.
     pub leases: Vec<LeaseImage>,
     pub records: Vec<(Key, Record)>,
-    /// Of the last part.
+    /// Set only in the last part.
     pub schedules: Vec<(Name, Schedule)>,
-    /// Of the last part: the components of names that tenants deployed.
+    /// The alias components that tenants deployed. Set only in the last part.
     pub deployers: Vec<(Name, ComponentHash, Tenant)>,
-    /// True: nothing more comes, and time goes on for the leases.
+    /// True for the final part, which restarts the lease timers.
     pub is_last: bool,
 }
 
 impl RestoredPart {
-    /// The moment from which restored leases are due, until the last part comes: no time reaches it.
+    /// An unreachable base time that keeps restored leases from expiring before the last part.
     pub const DUE: Timestamp = Timestamp::new(1 << 62);
 }

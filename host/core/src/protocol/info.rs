@@ -1,4 +1,4 @@
-//! Answers that describe the cluster: its map, nodes, replicas, views, leases and components.
+//! Responses that describe the placement map, nodes, replicas, views, leases and components.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,14 +18,14 @@ pub struct ClusterInfo {
     pub cluster: u128,
     /// The number of shards.
     pub shards: u16,
-    /// The node that answers.
+    /// The responding node.
     pub node: NodeId,
     /// The epoch of the placement map; 0 while a new cluster has none.
     pub epoch: u64,
     /// The placement map.
     pub placement: Placement,
-    /// The leader of each shard, in order of shards, as far as the answering node knows. The node
-    /// does not know the leaders of shards of which it has no replica.
+    /// The last known leader of each shard, in shard order. The responding node knows only the
+    /// leaders of shards that it replicates.
     pub leaders: Vec<Option<NodeId>>,
 }
 
@@ -37,13 +37,13 @@ pub struct ViewInfo {
     pub parts: Vec<(ShardId, String)>,
 }
 
-/// The present state of a lease.
+/// The current state of a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseInfo {
     pub lease: LeaseId,
-    /// The whole time to live, in milliseconds.
+    /// The full TTL in milliseconds.
     pub ttl_ms: u64,
-    /// The rest of the time to live by the leader's clock; 0: the lease ends with the next entry.
+    /// The remaining TTL on the leader's clock. At 0, the next entry expires the lease.
     pub left_ms: u64,
     /// The attached keys, in order.
     pub keys: Vec<Key>,
@@ -59,7 +59,7 @@ pub struct Holdings {
     /// Leases, and keys with a time to live.
     pub leases: u64,
     pub schedules: u64,
-    /// Names whose present component it deployed.
+    /// Aliases whose current component it deployed.
     pub names: u64,
     /// Unfinished uploads.
     pub uploads: u64,
@@ -78,27 +78,27 @@ pub struct ComponentInfo {
     pub bytes: u64,
     /// Entry time of the upload.
     pub uploaded: Timestamp,
-    /// The component of the canary, and its share of a hundred.
+    /// The canary's component and percentage.
     pub canary: Option<(ComponentHash, u8)>,
 }
 
-/// The present state of a node.
+/// The current state of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub node: NodeId,
-    /// The node's replicas, in order of shards.
+    /// The node's replicas, in shard order.
     pub shards: Vec<ReplicaStatus>,
-    /// The profiles that the node's program knows.
+    /// The profiles that the node's binary supports.
     pub profiles: Vec<ProfileId>,
     /// The node's replica of the system group.
     pub system: Option<Box<ReplicaStatus>>,
     /// Milliseconds by which the node's clock is ahead of most nodes; 0 while they agree.
     pub clock_ahead_ms: i64,
-    /// True if the Raft logs are longer than their bound.
+    /// True if the Raft logs exceed their size limit.
     pub is_log_full: bool,
 }
 
-/// The present state of one replica.
+/// The current state of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStatus {
     pub shard: ShardId,
@@ -120,30 +120,28 @@ pub struct ReplicaStatus {
     pub digest: Digest,
     /// Keys stored.
     pub keys: u64,
-    /// The reason for which the replica has stopped, or does not run yet.
+    /// Why the replica has stopped or has not started yet.
     pub failed: Option<String>,
-    /// The reason for which the shard needs attention although the replica goes on: its state
-    /// differs from another replica's.
+    /// Set if the replica is still running but its state has diverged from another replica's.
     pub warning: Option<String>,
     /// The nodes with a replica, as far as this one knows, and whether each votes.
     pub replicas: Vec<(NodeId, bool)>,
-    /// Bytes of the state's file and of the file with its latest batches; without memory and the
-    /// log.
+    /// Bytes in the state file and its file of recent batches, excluding memory and the log.
     pub bytes: u64,
     /// Entries applied per second, over the last few seconds; rounded down.
     pub rate: u64,
-    /// The bytes received and the bytes in all of a snapshot that arrives here.
+    /// The received and total bytes of an incoming snapshot.
     pub receiving: Option<(u64, u64)>,
     /// The profile of the shard's functions after `applied`.
     pub profile: ProfileId,
-    /// The last entry that the replica once acknowledged, while its log ends before that entry.
-    /// Until then the replica does not vote.
+    /// The last entry that the replica acknowledged, if its log has since lost that entry. The
+    /// replica does not vote until it catches up.
     pub lost_up_to: Option<LogIndex>,
     /// Milliseconds by which the shard's entry time is ahead of the node's clock.
     pub time_ahead_ms: u64,
 }
 
-/// The room that a node takes on its disk, in bytes, for all its replicas together.
+/// A node's disk usage in bytes, summed over its replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskUse {
     /// Entries in the log.
@@ -152,18 +150,18 @@ pub struct DiskUse {
     pub log_max: u64,
     /// The log's file.
     pub log_file: u64,
-    /// Stored rows, and the pages that they fill in part.
+    /// Stored rows, including partially filled pages.
     pub states: u64,
-    /// The files of the states, with their write-ahead logs.
+    /// State files and their write-ahead logs.
     pub state_files: u64,
-    /// The files of the snapshots.
+    /// Snapshot files.
     pub snapshots: u64,
 }
 
-/// Leases of a shard, in order of ids.
+/// A page of a shard's leases, ordered by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasePage {
-    /// Not before the time of anything that was committed when the page was asked for.
+    /// No earlier than any commit that preceded the request.
     pub time: Timestamp,
     pub leases: Vec<LeaseImage>,
     /// True if more leases follow.
@@ -173,7 +171,7 @@ pub struct LeasePage {
 /// A part of a component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentPart {
-    /// Bytes of the whole.
+    /// The total size in bytes.
     pub total: u64,
     pub bytes: Bytes,
 }
@@ -182,15 +180,15 @@ pub struct ComponentPart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetUsage {
     pub prefix: Pattern,
-    /// Units of work in a second: see [`crate::access::Principal::budget`].
+    /// Work units per second; see [`crate::access::Principal::budget`].
     pub budget: u32,
     pub requests: u64,
     pub units: u64,
-    /// Requests that came when the budget was used up.
+    /// Requests received while the budget was exhausted.
     pub over_budget: u64,
 }
 
-/// The use that a client has made of one node, since the node started or the client's permissions changed.
+/// A client's usage on one node since the node started or the client's permissions changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientUsage {
     pub key: Caller,
@@ -199,8 +197,8 @@ pub struct ClientUsage {
     pub units: u64,
     /// The open connections of the principal.
     pub connections: u64,
-    /// Requests for which the client lacked a permission.
+    /// Requests denied for a missing permission.
     pub denied: u64,
-    /// Requests that came when the budget was used up.
+    /// Requests received while the budget was exhausted.
     pub over_budget: u64,
 }

@@ -1,7 +1,7 @@
-//! [`NodeMetrics`]: the figures of a node, for monitoring.
+//! [`NodeMetrics`]: a node's monitoring metrics.
 //!
-//! Promises that counters only rise while the process of the node runs. Leaves out the texts in which monitors read them
-//! (`aspen`).
+//! Guarantees that counters are monotonic for the lifetime of the process. Out of scope: exposition
+//! formats (`aspen`).
 
 use serde::{Deserialize, Serialize};
 
@@ -10,61 +10,61 @@ use crate::ids::{ComponentHash, Name, NodeId};
 use crate::key::Key;
 use crate::protocol::info::{ClientUsage, DiskUse, ReplicaStatus};
 
-/// The figures of a node.
+/// A node's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMetrics {
     pub node: NodeId,
-    /// The version of the node's program.
+    /// The version of the node's binary.
     pub version: String,
     /// Milliseconds since the node started.
     pub up_ms: u64,
-    /// Milliseconds that the machine's clock is ahead of most nodes, if that is more than entries bear.
+    /// Milliseconds by which the clock is ahead of most nodes, if beyond the tolerated skew.
     pub clock_ahead_ms: i64,
     pub disk: DiskUse,
-    /// The node's replicas, with that of the system group.
+    /// The node's replicas, including its system group replica.
     pub replicas: Vec<ReplicaStatus>,
-    /// The requests of clients, by kind.
+    /// Client requests by kind.
     pub requests: Vec<RequestMetrics>,
-    /// Microseconds that each commit of the log took, with its fsync.
+    /// Log commit latency in microseconds, including fsync.
     pub log_commits: Histogram,
     /// The functions whose calls the node's replicas have applied.
     pub functions: Vec<FunctionStatistics>,
-    /// The components that names point to.
+    /// The components that aliases point to.
     pub components: Vec<(Name, ComponentHash)>,
-    /// The principals of the access list that have asked for something.
+    /// The principals in the access list that have sent requests.
     pub clients: Vec<(Name, ClientUsage)>,
     pub activity: NodeActivity,
 }
 
-/// The figures of a node's work in the background, and of its conflicts.
+/// Metrics on a node's background work and conflicts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeActivity {
-    /// Microseconds that each flush of the present replicas took.
+    /// Flush duration of the current replicas, in microseconds.
     pub flushes: Histogram,
-    /// Microseconds that the copy for each of their snapshots took.
+    /// Snapshot copy duration of the current replicas, in microseconds.
     pub snapshots: Histogram,
-    /// Microseconds of entry time by which the end of each page for a watch was behind its shard.
+    /// How far the end of each watch page lagged its shard, in microseconds of entry time.
     pub watch_lag: Histogram,
-    /// Entries that each peer lacks, of all shards that this node leads.
+    /// Each peer's replication lag in entries, over all shards that this node leads.
     pub peer_lag: Vec<(NodeId, u64)>,
-    /// The keys with the most conflicts lately, each with its conflicts since it came into the list.
+    /// The keys with the most recent conflicts, counted since each key entered the list.
     pub hot_keys: Vec<(Key, u64)>,
 }
 
-/// A kind of requests.
+/// A request category.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RequestKind {
-    /// Reads of keys.
+    /// Point reads.
     Get,
-    /// Pages of ranges.
+    /// Range scan pages.
     Scan,
     /// Transactions and single writes.
     Write,
-    /// Calls of functions.
+    /// Function calls.
     Call,
     /// Queries and dry runs.
     Query,
-    /// Pages of changes; most of their time is the wait for a change.
+    /// Watch pages; their latency is mostly spent waiting for a change.
     Watch,
     /// All others.
     Other,
@@ -81,7 +81,7 @@ impl RequestKind {
         RequestKind::Other,
     ];
 
-    /// Returns the name that monitors see.
+    /// Returns the metric label.
     pub fn name(self) -> &'static str {
         match self {
             RequestKind::Get => "get",
@@ -95,18 +95,18 @@ impl RequestKind {
     }
 }
 
-/// The figures of one kind of requests.
+/// Metrics for one request category.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestMetrics {
     pub kind: RequestKind,
-    /// Requests that did what they were to do.
+    /// Successful requests.
     pub done: u64,
-    /// Requests that met a conflict: nothing was written.
+    /// Requests that conflicted and wrote nothing.
     pub conflicts: u64,
-    /// Requests that the shard refused, by a limit for instance.
+    /// Requests that the shard rejected, for example because of a limit.
     pub refused: u64,
-    /// Requests that the node did not do: another node leads, a permission is missing, no majority answers.
+    /// Requests that failed because of a wrong leader, a missing permission or a lost quorum.
     pub failed: u64,
-    /// Microseconds from the arrival of a request to its answer.
+    /// Latency from request arrival to response, in microseconds.
     pub micros: Histogram,
 }

@@ -1,7 +1,8 @@
-//! [`Outcome`]: the result of applying a command. Data, replicated, part of the digest; never an `Error`.
+//! [`Outcome`]: the result of applying a command. An outcome is replicated data and part of the
+//! digest, never an `Error`.
 //!
-//! Leaves out texts made by libraries (backtraces, compiler messages): these differ between versions of
-//! the library, and the replicas would differ. Serialized like `command.rs`.
+//! Outcomes exclude library-generated text (backtraces, compiler messages), which varies between
+//! versions and would make replicas diverge. Serialized like `command.rs`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use crate::two_phase::{Decision, Vote};
 /// The result of one entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The command was not tried; nothing was written.
+    /// The command was rejected; nothing was written.
     Refused(Refusal),
     /// A session is open.
     SessionOpened { session: SessionId },
@@ -26,12 +27,12 @@ pub enum Outcome {
         revision: Revision,
         /// Entry time of the commit.
         time: Timestamp,
-        /// True if every read held and `then` was done; false if `otherwise` was done.
+        /// True if all reads were valid and `then` ran; false if `otherwise` ran.
         succeeded: bool,
         /// One per operation, in order.
         results: Vec<OperationResult>,
     },
-    /// A read no longer holds; nothing was written.
+    /// A read failed validation; nothing was written.
     Conflict {
         /// The revision of the shard at which the conflicts were found.
         revision: Revision,
@@ -61,58 +62,57 @@ pub enum Outcome {
     Faulted {
         /// The kind of failure.
         fault: GuestFault,
-        /// Fuel charged: all fuel of the call.
+        /// Fuel charged: the call's entire allowance.
         fuel: Fuel,
     },
     /// The component is stored, and its alias points to it.
     Uploaded { component: ComponentHash },
-    /// The part is stored, or was not the next one.
+    /// The part was stored, or ignored as out of order.
     PartStored {
         /// The bytes stored so far: the offset of the next part.
         bytes: u64,
     },
     /// The alias points to the component.
     Pointed,
-    /// The alias is gone, or did not exist.
+    /// The alias was removed or did not exist.
     NameRemoved {
         /// True if the alias existed.
         existed: bool,
-        /// The number of components that went with the alias.
+        /// The number of components removed with the alias.
         components: u32,
     },
-    /// The call will be made.
+    /// The call was scheduled.
     Scheduled {
-        /// Entry time from which on the first call is made.
+        /// The entry time at which the first call is due.
         due: Timestamp,
     },
-    /// The schedule is gone, or did not exist.
+    /// The schedule was removed or did not exist.
     Unscheduled {
         /// True if the schedule existed.
         existed: bool,
     },
-    /// The shard votes on its part of a transaction across shards, and has locked it.
+    /// The shard locked and voted on its part of a cross-shard transaction.
     Prepared(Vote),
-    /// The decision on a transaction across shards.
+    /// The decision on a cross-shard transaction.
     Decided(Decision),
-    /// The decision is applied, now or before.
+    /// The decision was applied by this entry or an earlier one.
     Finished,
-    /// The leases that were due have ended, and the entry had nothing else to do.
+    /// Due leases expired; the entry had no other effect.
     Ticked,
-    /// The shard's functions run with this profile from here on.
+    /// The shard's functions now run with this profile.
     ProfileSwitched { profile: ProfileId },
-    /// The change log has these bounds from here on.
+    /// The change log's retention was updated.
     Retained,
-    /// The shard has the part of the backup.
+    /// The backup part was restored.
     Restored,
-    /// The quota has the limit, or is gone.
+    /// The quota was set or removed.
     QuotaSet,
-    /// The resources of the owner are released.
+    /// The owner's resources were released.
     Released,
 }
 
 impl Outcome {
-    /// Returns the outcome of a call that ended so. `revision` is that of its writes, `writes` their
-    /// number.
+    /// Builds the outcome of a finished call that wrote `writes` keys at `revision`.
     pub fn of_call(end: CallEnd, revision: Revision, fuel: Fuel, writes: u32) -> Outcome {
         match end {
             CallEnd::Returned(values) => Outcome::Returned { revision, values, fuel, writes },
@@ -124,7 +124,7 @@ impl Outcome {
 
     /// True if encoded bytes are a refusal. Does not decode the rest.
     pub fn is_refusal(bytes: &[u8]) -> bool {
-        // The form, then the number of the variant `Refused`; a golden vector pins both.
+        // The format version, then the index of `Refused`; a golden vector pins both.
         bytes.get(1) == Some(&0)
     }
 
@@ -135,7 +135,7 @@ impl Outcome {
         matches!(encoded.get(1), Some(2 | 4 | 5))
     }
 
-    /// Returns the kind of an encoded outcome, without a look at the rest.
+    /// Returns the kind of an encoded outcome without decoding the rest.
     pub fn kind_of(encoded: &[u8]) -> OutcomeKind {
         // The version of the encoding, then the number of the variant.
         match encoded.get(1) {
@@ -156,7 +156,7 @@ impl Outcome {
     }
 }
 
-/// A kind of outcomes, for figures.
+/// An outcome category for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutcomeKind {
     Done,

@@ -12,9 +12,9 @@ use crate::view::Record;
 pub struct Page {
     /// The revision that the page was read at.
     pub revision: Revision,
-    /// The entries, in the order asked for.
+    /// The entries, in the requested order.
     pub items: Vec<Item>,
-    /// True if the range goes on after the last item.
+    /// True if the range continues after the last item.
     pub more: bool,
 }
 
@@ -29,11 +29,11 @@ pub struct Item {
 /// One page of the change log of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangesPage {
-    /// The change sets with changes in the range asked for, the oldest first.
+    /// The change sets that affect the requested range, oldest first.
     pub sets: Vec<ChangeSet>,
     /// The revision after which the page begins.
     pub after: Revision,
-    /// The revision up to which the page tells all: the next page begins after it.
+    /// The page is complete through this revision; the next page starts after it.
     pub through: Revision,
     /// True if the shard had later revisions already.
     pub more: bool,

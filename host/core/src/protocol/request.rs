@@ -1,6 +1,6 @@
-//! [`Request`]: a question of a client or a node to a node, on `aspen/client/1`.
+//! [`Request`]: a request to a node from a client or another node, over `aspen/client/1`.
 //!
-//! Serialized like `command.rs`. Leaves out Raft's own messages (`aspen-node`).
+//! Serialized like `command.rs`. Out of scope: Raft messages (`aspen-node`).
 
 use std::num::NonZeroU32;
 
@@ -19,7 +19,7 @@ use crate::protocol::command::Command;
 use crate::state::NewSchedule;
 use crate::transaction::{Read, Transact};
 
-/// The newest version of the protocol that this binary knows.
+/// The newest protocol version that this binary supports.
 pub const PROTOCOL_VERSION: u32 = 1;
 
 /// A request to a node.
@@ -27,14 +27,14 @@ pub const PROTOCOL_VERSION: u32 = 1;
 pub enum Request {
     /// Get the nodes of the cluster and the leaders.
     Cluster,
-    /// Get the present state of this node and its replicas.
+    /// Get the current state of this node and its replicas.
     Status,
     /// Change the placement map. Leader of the system group only.
     Place(PlacementChange),
     /// Propose a command. Leader only.
     Write {
         shard: ShardId,
-        /// Makes a repeat harmless; `None` only for [`Command::OpenSession`].
+        /// Deduplicates retries; `None` only for [`Command::OpenSession`].
         request: Option<RequestId>,
         command: Command,
     },
@@ -43,125 +43,125 @@ pub enum Request {
         shard: ShardId,
         /// The keys, at most [`crate::limits::TXN_OPS_MAX`].
         keys: Vec<Key>,
-        /// The reads that must hold at that revision. If one does not, the answer is the outcome of
-        /// a transaction with these reads.
+        /// Reads to validate at that revision. If one fails, the response is the outcome of a
+        /// transaction with these reads.
         reads: Vec<Read>,
-        /// The bound on the age of the answer.
+        /// The staleness bound.
         consistency: Consistency,
     },
     /// Read one page of a range.
     Scan(ScanRequest),
-    /// Open a view of all shards that the range may have keys on, at one moment. Leader of `shard`
-    /// only. The view ends when a client closes it, when nobody used it for a while, and with its
-    /// node.
+    /// Open a consistent view of all shards that the range may span. Leader of `shard` only. The
+    /// view lasts until a client closes it, it times out while idle, or its node stops.
     OpenView {
-        /// The one shard that the range lies on; else shard 0.
+        /// The shard that holds the entire range, or else shard 0.
         shard: ShardId,
         /// The range to be read.
         range: KeyRange,
     },
     /// Close this node's part of a view.
     CloseView { view: ViewId },
-    /// Do a transaction across shards. Leader of `shard` only.
-    Across {
+    /// Run a cross-shard transaction. Leader of `shard` only.
+    CrossShard {
         /// The coordinator's shard: one of the shards that the transaction touches.
         shard: ShardId,
-        /// Makes a repeat harmless; of a session on that shard.
+        /// Deduplicates retries; must belong to a session on that shard.
         request: RequestId,
         transact: Transact,
     },
     /// Call a function that may touch keys of any shard. Leader of `shard` only.
-    CallAcross {
-        /// The coordinator's shard: that of the call's key.
+    CrossShardCall {
+        /// The coordinator's shard, which holds the call's key.
         shard: ShardId,
-        /// Makes a repeat harmless; of a session on that shard.
+        /// Deduplicates retries; must belong to a session on that shard.
         request: RequestId,
         call: Call,
     },
-    /// Run a function and change nothing.
+    /// Run a function without side effects.
     Query(Query),
     /// List the aliases and their components. Leader only.
     Components,
     /// List the functions of a component. Leader only.
     Describe { component: ComponentRef },
-    /// List the components that an alias points to and pointed to. Leader only.
+    /// List an alias's current and previous components. Leader only.
     History {
         /// The name of the alias.
         name: Name,
     },
-    /// List the notes of calls that logged something, or faulted. Leader of `shard` only.
+    /// List the logs of calls that logged output or faulted. Leader of `shard` only.
     Notes {
         shard: ShardId,
-        /// Only notes of later entries.
+        /// Only include entries after this index.
         after: LogIndex,
-        /// Only notes of calls by this name, or of this component.
+        /// Only include calls to this alias or component.
         of: Option<ComponentRef>,
     },
-    /// List the figures of each function. Leader of `shard` only.
+    /// List per-function statistics. Leader of `shard` only.
     Statistics { shard: ShardId },
-    /// Change the profile of a shard's functions. All its replicas must know the new one. Leader of
-    /// `shard` only.
+    /// Change a shard's function profile. All replicas must support it. Leader of `shard` only.
     SwitchProfile { shard: ShardId, profile: ProfileId },
-    /// Get the present state of a lease. Leader only.
+    /// Get the current state of a lease. Leader only.
     Lease { shard: ShardId, lease: LeaseId },
     /// List the schedules of a shard. Leader of `shard` only.
     Schedules { shard: ShardId },
-    /// Let every replica hash its state as of one entry. Leader of `shard` only.
+    /// Have every replica hash its state as of the same entry. Leader of `shard` only.
     Verify { shard: ShardId },
     /// Get the hash of this node's replica, or the progress of the hash.
     Verified {
         shard: ShardId,
-        /// The entry, from the answer to `Verify`.
+        /// The log index returned by `Verify`.
         index: LogIndex,
     },
-    /// Get the note of one call, for its caller; none if the call said nothing, or is forgotten. Leader of
-    /// `shard` only.
+    /// Get the log of one of the caller's own calls, unless it logged nothing or has been evicted.
+    /// Leader of `shard` only.
     Note { shard: ShardId, request: RequestId },
-    /// Get the room that this node takes on its disk.
+    /// Get this node's disk usage.
     Disk,
     /// Read the change log of a shard, and wait for changes if there are none.
     Changes(ChangesRequest),
     /// Get the extent of a shard's change log. Leader of `shard` only.
     ChangeLog { shard: ShardId },
-    /// Open a view of the keys of `range` on a shard as they were at a moment. Leader of `shard` only. The view ends as
-    /// one of [`Request::OpenView`] does.
-    OpenPast { shard: ShardId, range: KeyRange, at: At },
-    /// Run a function and change nothing, on its shard as it was at a moment. Leader only.
-    QueryPast { query: Query, at: At },
-    /// Wait until every change of `range` on a shard is applied whose commit time is not after `time`. Leader of `shard`
-    /// only.
+    /// Open a historical view of `range` on a shard. Leader of `shard` only. The view has the same
+    /// lifetime as one from [`Request::OpenView`].
+    OpenHistorical { shard: ShardId, range: KeyRange, at: At },
+    /// Run a function against a historical state of its shard, without side effects. Leader only.
+    QueryHistorical { query: Query, at: At },
+    /// Wait until a shard has applied every change to `range` committed at or before `time`. Leader
+    /// of `shard` only.
     Passed { shard: ShardId, range: KeyRange, time: Timestamp },
-    /// List leases of a shard: those with higher ids. Leader of `shard` only.
+    /// List a shard's leases with ids greater than `after`. Leader of `shard` only.
     Leases { shard: ShardId, after: LeaseId },
-    /// Get a part of a component, from this byte on. Leader of shard 0 only.
+    /// Get part of a component, starting at byte `offset`. Leader of shard 0 only.
     Component { component: ComponentHash, offset: u64 },
-    /// Make the call that made a revision again, with its component and with this one, and change nothing. Leader of
-    /// `shard` only.
-    Rehearse { shard: ShardId, revision: Revision, component: ComponentHash },
-    /// Get the access list; a client that is no administrator gets its own part.
+    /// Replay the call that produced `revision` with both its original component and this one,
+    /// without side effects. Leader of `shard` only.
+    ReplayCall { shard: ShardId, revision: Revision, component: ComponentHash },
+    /// Get the access list; non-administrators see only their own part.
     Access,
     /// Change the access list. Any node.
     ChangeAccess(AccessChange),
-    /// Get the use that each client has made of this node.
+    /// Get per-client usage on this node.
     Usage,
-    /// Get the figures of this node, for monitoring.
+    /// Get this node's metrics.
     Metrics,
-    /// List the quotas of a shard, with their use. Leader of `shard` only.
+    /// List a shard's quotas and their usage. Leader of `shard` only.
     Quotas { shard: ShardId },
-    /// Keep a publisher's signature of a component. Any node.
+    /// Store a publisher's signature for a component. Any node.
     AddSignature { name: Name, signature: Box<Signature> },
     /// Read a page of the audit log: events with a higher number than `after`. Any node.
     Audit { kind: AuditKind, after: u64 },
     /// Get a time that is no earlier than any commit of a shard so far. Leader of `shard` only.
     Time { shard: ShardId },
-    /// Add a node whose binary knows the protocol up to `version`. Only an administrator may
-    /// omit the proof.
+    /// Add a node that supports protocol versions up to `version`. Only an administrator may omit
+    /// the proof.
     Join { address: String, version: u32, proof: Option<JoinProof> },
-    /// Bound the units of work that each node does in a second for the keys of a prefix; `None` removes the bound. Any node.
+    /// Limit the work units per second that each node spends on a key prefix; `None` removes the
+    /// limit. Any node.
     SetBudget { prefix: Pattern, units: Option<NonZeroU32> },
-    /// Get the budgets of prefixes, with their use on this node.
+    /// Get the prefix budgets and their usage on this node.
     Budgets,
-    /// Get the changes of a shard's catalog log that are later than `after`. Leader of `shard` only.
+    /// Get the changes of a shard's catalog log that are later than `after`. Leader of `shard`
+    /// only.
     CatalogLog { shard: ShardId, after: Timestamp },
     /// Get the access policy. Any node.
     Policy,
@@ -169,7 +169,7 @@ pub enum Request {
     Holdings { shard: ShardId },
 }
 
-/// Shows that the holder of a node's key asks to join.
+/// Proof that a join request comes from the holder of the node's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinProof {
     /// The key of the ticket in the node's directory: an administrator while the node is a member.
@@ -191,8 +191,8 @@ impl Request {
         match self {
             Request::Write { command: Command::Call(call), .. }
             | Request::Write { command: Command::Schedule(NewSchedule { call, .. }), .. }
-            | Request::CallAcross { call, .. } => Some(call),
-            Request::Query(query) | Request::QueryPast { query, .. } => Some(&query.call),
+            | Request::CrossShardCall { call, .. } => Some(call),
+            Request::Query(query) | Request::QueryHistorical { query, .. } => Some(&query.call),
             _ => None,
         }
     }
@@ -201,7 +201,7 @@ impl Request {
     pub fn transact(&self) -> Option<&Transact> {
         match self {
             Request::Write { command: Command::Transact(transact), .. }
-            | Request::Across { transact, .. } => Some(transact),
+            | Request::CrossShard { transact, .. } => Some(transact),
             _ => None,
         }
     }
@@ -212,11 +212,13 @@ impl Request {
             Request::Write { shard, .. } | Request::Get { shard, .. } => Some(*shard),
             Request::Scan(ScanRequest { shard, .. }) => Some(*shard),
             Request::Lease { shard, .. } | Request::Leases { shard, .. } => Some(*shard),
-            Request::Across { shard, .. } | Request::CallAcross { shard, .. } => Some(*shard),
-            Request::OpenView { shard, .. } | Request::OpenPast { shard, .. } => Some(*shard),
-            Request::Passed { shard, .. } | Request::Rehearse { shard, .. } => Some(*shard),
+            Request::CrossShard { shard, .. } | Request::CrossShardCall { shard, .. } => {
+                Some(*shard)
+            }
+            Request::OpenView { shard, .. } | Request::OpenHistorical { shard, .. } => Some(*shard),
+            Request::Passed { shard, .. } | Request::ReplayCall { shard, .. } => Some(*shard),
             Request::Query(Query { shard, .. }) => Some(*shard),
-            Request::QueryPast { query, .. } => Some(query.shard),
+            Request::QueryHistorical { query, .. } => Some(query.shard),
             Request::Changes(ChangesRequest { shard, .. }) => Some(*shard),
             Request::Notes { shard, .. } | Request::Note { shard, .. } => Some(*shard),
             Request::Statistics { shard } | Request::ChangeLog { shard } => Some(*shard),
@@ -240,72 +242,73 @@ impl Request {
     }
 }
 
-/// A moment in the past of a shard.
+/// A point in a shard's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum At {
-    /// After the changes of this revision: of one shard, for each has revisions of its own.
+    /// Just after this revision. Applies to one shard only, because revisions are per shard.
     Revision(Revision),
-    /// After all changes up to this commit time. On several shards this is one moment: whole transactions, each with
-    /// all that it depends on.
+    /// After all changes up to this commit time. The result is consistent across shards: it
+    /// contains only complete transactions and all their dependencies.
     Time(Timestamp),
 }
 
-/// A question for the change sets of a shard.
+/// A request for a shard's change sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangesRequest {
     pub shard: ShardId,
     pub from: ChangesFrom,
-    /// Only changes of these keys.
+    /// Only include changes to these keys.
     pub range: KeyRange,
-    /// Leave out the values after the changes.
+    /// Omit the new values.
     pub keys_only: bool,
-    /// Give the records before the changes too.
+    /// Include the previous records.
     pub before: bool,
-    /// Bytes of change sets wanted; at most [`crate::limits::CHANGES_PAGE_BYTES`] are given, but always one set.
+    /// The page size in bytes, capped at [`crate::limits::CHANGES_PAGE_BYTES`]. A page always fits
+    /// at least one change set.
     pub bytes: u32,
     /// Milliseconds to wait if there is no change; at most [`crate::limits::CHANGES_WAIT_MS_MAX`].
     pub wait_ms: u32,
-    /// The bound on the age of the state that the answer tells of.
+    /// The staleness bound.
     pub consistency: Consistency,
 }
 
-/// The place in the change log of a shard at which to begin.
+/// A starting position in a shard's change log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangesFrom {
-    /// After the present revision.
+    /// After the current revision.
     Now,
-    /// At the oldest change set that is kept.
+    /// At the oldest retained change set.
     Start,
     /// After this revision.
     After(Revision),
-    /// After the last change set of this time or an earlier one.
+    /// After the last change set committed at or before this time.
     Time(Timestamp),
 }
 
-/// A call that changes nothing.
+/// A call without side effects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     /// The shard of the call's key.
     pub shard: ShardId,
     /// The call; its reads must be empty.
     pub call: Call,
-    /// The bound on the age of the state that the call runs on.
+    /// The staleness bound.
     pub consistency: Consistency,
-    /// True: the function may write. Nothing of it is kept, and the answer tells all that the
-    /// function did. False: a function that writes is refused.
+    /// If true, writes are allowed but discarded, and the response reports everything that the
+    /// function did. If false, a function that writes is rejected.
     pub dry_run: bool,
 }
 
-/// The bound on the age of the answer to a read.
+/// The staleness bound of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consistency {
-    /// The answer has every write that was acknowledged before the read was asked for. Leader only.
+    /// The read sees every write acknowledged before it started. Leader only.
     #[default]
     Linearizable,
-    /// The answer has every write that was acknowledged up to this many milliseconds before. Any
-    /// node with a replica of the shard answers, often without a message to another node.
+    /// The read sees every write acknowledged at least `max_age_ms` earlier. Any replica can serve
+    /// it, often without contacting another node.
     Stale {
-        /// The bound, by the clock of the node that answers.
+        /// The bound, measured on the serving node's clock.
         max_age_ms: u64,
     },
 }
@@ -317,18 +320,18 @@ pub struct ScanRequest {
     pub range: KeyRange,
     /// From the last key to the first.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Omit the values.
     pub keys_only: bool,
-    /// The number of items wanted; at most [`crate::limits::SCAN_ENTRIES_MAX`] are given.
+    /// The maximum number of items, capped at [`crate::limits::SCAN_ENTRIES_MAX`].
     pub limit: u32,
-    /// Bytes of keys and values wanted; at most [`crate::limits::SCAN_PAGE_BYTES`] are given, but
-    /// always one entry.
+    /// The page size in key and value bytes, capped at [`crate::limits::SCAN_PAGE_BYTES`]. A page
+    /// always fits at least one entry.
     pub bytes: u32,
     /// As in [`Request::Get`].
     pub reads: Vec<Read>,
-    /// The bound on the age of the answer.
+    /// The staleness bound.
     pub consistency: Consistency,
-    /// The view to read from, which the node holds. With a view, `reads` must be empty and
-    /// `consistency` has no meaning.
+    /// A view on this node to read from. If set, `reads` must be empty and `consistency` is
+    /// ignored.
     pub view: Option<ViewId>,
 }

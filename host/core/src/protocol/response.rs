@@ -1,6 +1,6 @@
-//! [`Response`]: the answer of a node to a [`crate::protocol::Request`].
+//! [`Response`]: a node's reply to a [`crate::protocol::Request`].
 //!
-//! Each node answers what it can. A node that is not the leader answers requests for the leader with
+//! Each node serves the requests that it can. A follower rejects leader-only requests with
 //! [`ErrorReply::NotLeader`] and the leader's address. Serialized like `command.rs`.
 
 use std::fmt;
@@ -24,119 +24,120 @@ use crate::state::{CatalogChange, ChangeLogStatus, Quota, Schedule, Verification
 use crate::transaction::WriteOp;
 use crate::view::{Alias, Record};
 
-/// The answer of a node.
+/// A response from a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// The request was not done.
+    /// The request failed.
     Error(ErrorReply),
-    /// To `Cluster`.
+    /// Reply to `Cluster`.
     Cluster(ClusterInfo),
-    /// To `Status`.
+    /// Reply to `Status`.
     Status(NodeStatus),
-    /// To `Place`: the map has the change; the replicas follow in the background.
+    /// Reply to `Place`: the map is updated; replicas move in the background.
     Placed {
         /// The epoch of the map.
         epoch: u64,
-        /// To `AddNode`: the id of the new node.
+        /// For `AddNode`, the id of the new node.
         node: Option<NodeId>,
     },
-    /// To `Write`: the encoded [`crate::protocol::Outcome`]. To `Get` and `Scan` when their reads do not hold.
+    /// Reply to `Write`: the encoded [`crate::protocol::Outcome`]. Also returned for `Get` and
+    /// `Scan` if their reads fail validation.
     Outcome(Bytes),
-    /// To `Get`: one per key, in order.
+    /// Reply to `Get`: one per key, in order.
     Records {
         /// The revision that the records were read at.
         revision: Revision,
         /// The records; `None` for an absent key.
         records: Vec<Option<Record>>,
     },
-    /// To `Scan`.
+    /// Reply to `Scan`.
     Page(Page),
-    /// To `OpenView`.
+    /// Reply to `OpenView`.
     View(ViewInfo),
-    /// To `CloseView`.
+    /// Reply to `CloseView`.
     ViewClosed,
-    /// To `Query`.
+    /// Reply to `Query`.
     Query(QueryReply),
-    /// To `Components`.
+    /// Reply to `Components`.
     Components(Vec<ComponentInfo>),
-    /// To `Describe`.
+    /// Reply to `Describe`.
     Manifest(Manifest),
-    /// To `History`.
+    /// Reply to `History`.
     History(Alias),
-    /// To `Notes` and `Note`: the oldest first, those that are still kept.
+    /// Reply to `Notes` and `Note`: the retained call logs, oldest first.
     Notes(Vec<CallNote>),
-    /// To `Statistics`.
+    /// Reply to `Statistics`.
     Statistics(Vec<FunctionStatistics>),
-    /// To `SwitchProfile`.
+    /// Reply to `SwitchProfile`.
     ProfileSwitched,
-    /// To `Lease`; `None` if there is none.
+    /// Reply to `Lease`; `None` if there is none.
     Lease(Option<LeaseInfo>),
-    /// To `Schedules`: in order of names.
+    /// Reply to `Schedules`: ordered by name.
     Schedules(Vec<(Name, Schedule)>),
-    /// To `Verify`: the replicas hash their state as of this entry.
+    /// Reply to `Verify`: the replicas hash their state as of this entry.
     Verifying { index: LogIndex },
-    /// To `Verified`.
+    /// Reply to `Verified`.
     Verified(Verification),
-    /// To `Disk`.
+    /// Reply to `Disk`.
     Disk(DiskUse),
-    /// To `Changes`.
+    /// Reply to `Changes`.
     Changes(ChangesPage),
-    /// To `ChangeLog`.
+    /// Reply to `ChangeLog`.
     ChangeLog(ChangeLogStatus),
-    /// To `Passed`: no later revision has a change of that time or an earlier one.
+    /// Reply to `Passed`: no later revision has a change at or before that time.
     Passed { revision: Revision },
-    /// To `Leases`.
+    /// Reply to `Leases`.
     Leases(LeasePage),
-    /// To `Component`.
+    /// Reply to `Component`.
     ComponentPart(ComponentPart),
-    /// To `Rehearse`.
-    Rehearsed(Box<Rehearsal>),
-    /// To `Access`.
+    /// Reply to `ReplayCall`.
+    ReplayedCall(Box<ReplayedCall>),
+    /// Reply to `Access`.
     Access {
-        /// The version of the list. 0: there is none, and every ticket is an administrator's.
+        /// The list's version. 0 means that there is no list and every ticket has admin access.
         epoch: u64,
         list: Box<AccessList>,
     },
-    /// To `ChangeAccess`: the change is in force.
+    /// Reply to `ChangeAccess`: the change is in force.
     AccessChanged {
         epoch: u64,
-        /// The nodes that have not said that they serve by the list: they serve no client until they do.
+        /// Nodes that have not acknowledged the list. They serve no clients until they do.
         silent: Vec<NodeId>,
     },
-    /// To `Usage`.
+    /// Reply to `Usage`.
     Usage(Vec<ClientUsage>),
-    /// To `Metrics`.
+    /// Reply to `Metrics`.
     Metrics(Box<NodeMetrics>),
-    /// To `Quotas`: in order of prefixes.
+    /// Reply to `Quotas`: ordered by prefix.
     Quotas(Vec<Quota>),
-    /// To `AddSignature`.
+    /// Reply to `AddSignature`.
     SignatureAdded,
-    /// To `Audit`: events with their numbers, the oldest first.
+    /// Reply to `Audit`: events with their numbers, oldest first.
     Audit(Vec<(u64, AuditEvent)>),
-    /// To `Time`.
+    /// Reply to `Time`.
     Time(Timestamp),
-    /// To `SetBudget` and `Budgets`: in order of prefixes.
+    /// Reply to `SetBudget` and `Budgets`: ordered by prefix.
     Budgets(Vec<BudgetUsage>),
-    /// To `CatalogLog`: the oldest first.
+    /// Reply to `CatalogLog`: oldest first.
     CatalogLog(Vec<CatalogChange>),
-    /// To `Policy`.
+    /// Reply to `Policy`.
     Policy(Box<Policy>),
-    /// To `Join`.
+    /// Reply to `Join`.
     Joined {
-        /// The epoch of the map that has the node.
+        /// The epoch of the map that includes the node.
         epoch: u64,
         node: NodeId,
         /// The public keys that are administrators until the cluster has an access list.
         clients: Vec<Caller>,
     },
-    /// To `Holdings`: in order of owners.
+    /// Reply to `Holdings`: ordered by owner.
     Holdings(Vec<(Owner, Holdings)>),
 }
 
-/// A call of the past that was made again, without effect.
+/// The result of replaying a historical call without side effects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rehearsal {
-    /// The reply with the component of then.
+pub struct ReplayedCall {
+    /// The result with the original component.
     pub was: QueryReply,
     /// The reply with the other component.
     pub now: QueryReply,
@@ -148,84 +149,82 @@ pub struct QueryReply {
     /// The outcome that the call would have as an entry. Its revision is that of the state if the
     /// call wrote nothing, else the revision that its writes would have.
     pub outcome: Outcome,
-    /// Everything else that the call did; only of a dry run, and of a query that faulted.
+    /// The call's other activity; set only for dry runs and faulted queries.
     pub dry_run: Option<DryRun>,
 }
 
 /// Everything that a function did.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DryRun {
-    /// The keys that the function read and their versions, in order of keys; at most
+    /// The keys that the function read and their versions, ordered by key; at most
     /// [`crate::limits::QUERY_READS_MAX`].
     pub reads: Vec<(Key, Version)>,
-    /// The number of reads of further keys.
+    /// The number of reads of keys beyond that limit.
     pub more_reads: u64,
-    /// The writes that the call would have done, one per key, in order of keys.
+    /// The writes that the call would have made, one per key, in key order.
     pub writes: Vec<WriteOp>,
-    /// The lines of the log.
+    /// The log output.
     pub log: Vec<String>,
 }
 
-/// The reasons for which a node does not do a request. Nothing was proposed, unless the variant
-/// says otherwise.
+/// Why a request failed. Nothing was proposed unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorReply {
-    /// Ask the leader.
+    /// Retry on the leader.
     NotLeader {
         /// The leader's id and address (`hex@host:port`), if this node knows the leader.
         leader: Option<(NodeId, String)>,
     },
-    /// This node has no replica of the shard: the client's map is old, or this node's map is.
+    /// This node has no replica of the shard; either its map or the client's is stale.
     NotHere {
         /// The epoch of this node's map.
         epoch: u64,
-        /// The nodes that have a replica by that map: ids and addresses (`hex@host:port`).
+        /// The ids and addresses (`hex@host:port`) of the replicas according to that map.
         replicas: Vec<(NodeId, String)>,
     },
-    /// The node is stopping, or cannot reach a majority. Ask another node, or this one later.
+    /// The node is stopping or cannot reach a quorum. Retry later or on another node.
     Unavailable { reason: String },
-    /// The command was proposed, but this node lost the lead before it knew the outcome. Ask again
+    /// The command was proposed, but this node lost leadership before learning the outcome. Retry
     /// with the same request id.
     OutcomeUnknown,
-    /// This node has failed and serves nothing any more.
+    /// This node has failed and no longer serves requests.
     Failed { reason: String },
-    /// The request could not be decoded, or is of a newer version.
+    /// The request could not be decoded or uses a newer version.
     Malformed { reason: String },
-    /// The request breaks a limit or makes no sense.
+    /// The request is invalid or exceeds a limit.
     Invalid { reason: String },
-    /// No such shard, node, name or component.
+    /// No such shard, node, alias or component.
     NotFound { what: String },
-    /// The component cannot be a program of Aspen.
+    /// The component is not valid for Aspen.
     BadComponent {
-        /// The reason, and advice.
+        /// The reason and a suggested fix.
         reason: String,
     },
-    /// The function writes, and a query may not.
+    /// The function attempted a write in a read-only query.
     QueryWrites {
-        /// The first key in order of keys.
+        /// The lowest key written.
         key: Key,
     },
-    /// This node does not hold the view: a client closed it, nobody used it for long, or the node
-    /// restarted.
+    /// The view was closed, timed out while idle, or was lost in a node restart.
     ViewLost,
-    /// Changes that were asked for are not kept any more, or the change log is off.
+    /// The requested changes are no longer retained, or the change log is disabled.
     Compacted {
         /// The change sets of later revisions are kept; `None`: the change log is off.
         horizon: Option<Revision>,
     },
     /// The client lacks this permission.
     Denied { needs: Permission },
-    /// The client has asked for more than its budget allows, or that of a prefix. Ask again after this time.
+    /// The client's or a prefix's budget is exhausted. Retry after `wait_ms`.
     OverBudget { wait_ms: u64 },
-    /// The client has no permission any more.
+    /// The client no longer has any permissions.
     NoPermission,
-    /// The name takes signed components only, and the component has no good signature.
+    /// The alias requires signed components, and this one has no valid signature.
     Unsigned {
         name: Name,
-        /// The principals whose signature would do.
+        /// The principals whose signatures are accepted.
         publishers: Vec<Name>,
     },
-    /// The client's permission to join has let a node in already.
+    /// The client's join permission has already been used.
     JoinUsed,
     /// A historical read needs a value that the change log did not keep.
     ValueNotKept { key: Key },
@@ -282,7 +281,8 @@ impl fmt::Display for ErrorReply {
             Self::OverBudget { wait_ms } => {
                 write!(
                     f,
-                    "this client has used its budget, or that of these keys: ask again in {wait_ms} ms"
+                    "this client has used its budget, or that of these keys: ask again in \
+                     {wait_ms} ms"
                 )
             }
             Self::ValueNotKept { key } => write!(
@@ -297,8 +297,7 @@ impl fmt::Display for ErrorReply {
 }
 
 impl QueryReply {
-    /// Returns the transaction across shards that holds a key which the function read, or would
-    /// write.
+    /// Returns the cross-shard transaction locking a key that the function read or would write.
     pub fn locked_by(&self) -> Option<TxnId> {
         match self.outcome {
             Outcome::Refused(Refusal::Locked { by }) => Some(by),

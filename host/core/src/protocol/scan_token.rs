@@ -1,4 +1,4 @@
-//! [`ScanToken`]: a place in a scan of one cluster, with a direction, from which the scan goes on.
+//! [`ScanToken`]: the position and direction from which to resume a scan on one cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,10 +12,10 @@ use crate::protocol::token::{self, OtherClusterSnafu, TokenError};
 
 const PREFIX: &str = "scan1-";
 
-/// Longest encoded token: two keys and the few bytes around them.
+/// The maximum encoded size: two keys plus framing.
 const BYTES_MAX: usize = 2 * (KEY_BYTES_MAX + 1) + 56;
 
-/// A place in a scan from which the scan goes on.
+/// A position from which a scan can resume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanToken {
     cluster: u128,
@@ -24,12 +24,12 @@ pub struct ScanToken {
 }
 
 impl ScanToken {
-    /// Makes a token for the rest of a range.
+    /// Creates a token for the remainder of a range.
     pub fn new(cluster: u128, rest: KeyRange, reverse: bool) -> Self {
         Self { cluster, rest, reverse }
     }
 
-    /// Returns the rest of the range and true for a reverse scan, if the token is of this cluster.
+    /// Returns the remaining range and the reverse flag, if the token belongs to this cluster.
     pub fn open(&self, cluster: u128) -> Result<(KeyRange, bool), TokenError> {
         ensure!(self.cluster == cluster, OtherClusterSnafu { of: self.cluster });
         Ok((self.rest.clone(), self.reverse))
@@ -66,14 +66,14 @@ mod tests {
         let other = token.open(8).unwrap_err().to_string();
         assert_eq!(other, "the token is of cluster 00000000000000000000000000000007");
         for at in 0..text.len() {
-            let mut damaged = text.clone().into_bytes();
-            damaged[at] = if damaged[at] == b'0' { b'1' } else { b'0' };
-            let damaged = String::from_utf8(damaged).unwrap();
-            assert_eq!(damaged.parse::<ScanToken>(), Err(TokenError::Damaged), "{at}");
-            assert_eq!(text[..at].parse::<ScanToken>(), Err(TokenError::Damaged), "{at}");
+            let mut corrupt = text.clone().into_bytes();
+            corrupt[at] = if corrupt[at] == b'0' { b'1' } else { b'0' };
+            let corrupt = String::from_utf8(corrupt).unwrap();
+            assert_eq!(corrupt.parse::<ScanToken>(), Err(TokenError::Corrupt), "{at}");
+            assert_eq!(text[..at].parse::<ScanToken>(), Err(TokenError::Corrupt), "{at}");
         }
         let long = format!("{text}{}", "00".repeat(3000));
-        assert_eq!(long.parse::<ScanToken>(), Err(TokenError::Damaged));
-        assert_eq!("scan1-é0".parse::<ScanToken>(), Err(TokenError::Damaged));
+        assert_eq!(long.parse::<ScanToken>(), Err(TokenError::Corrupt));
+        assert_eq!("scan1-é0".parse::<ScanToken>(), Err(TokenError::Corrupt));
     }
 }

@@ -1,4 +1,4 @@
-//! [`Timed`]: a message between a client and a node, with the latest entry time that its sender knows.
+//! [`Timed`]: a client or node message carrying the latest entry time that its sender has seen.
 //!
 //! ```text
 //! client  --- put a ---> s1: committed at 12:00:05     leaders' clocks differ by two seconds
@@ -6,17 +6,17 @@
 //!         --- put b, 12:00:05 ---> s2: committed at 12:00:05, not at 12:00:03
 //! ```
 //!
-//! Promises that the commits of one client have times in its order, on whatever shards. So a state as of a time never
-//! has a later write of a client without its earlier ones.
+//! Guarantees that a client's commit timestamps follow its commit order across all shards. An as-of
+//! read therefore never sees a client's later write without its earlier ones.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Timestamp;
 
-/// A message with a time.
+/// A timestamped message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timed<T> {
-    /// The latest entry time that the sender knows; 0 if it knows none.
+    /// The latest entry time that the sender has seen, or 0.
     pub time: Timestamp,
     pub message: T,
 }

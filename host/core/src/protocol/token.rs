@@ -1,8 +1,8 @@
-//! The text of tokens: places in a scan or a watch that a client goes on from, now or later.
+//! The text encoding of resume tokens for scans and watches.
 //!
-//! Promises that a damaged token, or one of another kind, is refused. Text form: a prefix that names the kind, and
-//! lower-case hex of a checksum (SeaHash, 8 bytes, big endian) and the encoded content. A token holds no secret
-//! and grants nothing.
+//! Guarantees that a corrupt token or one of the wrong kind is rejected. The format is a prefix
+//! that identifies the kind, followed by the checksum (SeaHash, 8 bytes, big endian) and encoded
+//! content in lowercase hex. A token holds no secret and grants no access.
 
 use std::fmt;
 
@@ -14,14 +14,14 @@ use snafu::{OptionExt, Snafu, ensure};
 use crate::codec::{decode, encode};
 use crate::error_text::debug_is_text;
 
-/// The reasons for which a token cannot be used.
+/// Why a token was rejected.
 #[derive(Clone, PartialEq, Eq, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum TokenError {
-    /// The text is no token of this kind, or was changed on the way.
-    #[snafu(display("the token is damaged"))]
-    Damaged,
-    /// The token is of another cluster.
+    /// The string is corrupt or is not a token of this kind.
+    #[snafu(display("the token is corrupt"))]
+    Corrupt,
+    /// The token belongs to another cluster.
     #[snafu(display("the token is of cluster {of:032x}"))]
     OtherCluster { of: u128 },
 }
@@ -47,14 +47,14 @@ pub(super) fn parse<T: DeserializeOwned>(
     bytes_max: usize,
 ) -> Result<T, TokenError> {
     let is_short = text.len() <= prefix.len() + 2 * (8 + bytes_max);
-    ensure!(is_short && text.is_ascii(), DamagedSnafu);
-    let hex = text.strip_prefix(prefix).context(DamagedSnafu)?.as_bytes();
+    ensure!(is_short && text.is_ascii(), CorruptSnafu);
+    let hex = text.strip_prefix(prefix).context(CorruptSnafu)?.as_bytes();
     let (pairs, rest) = hex.as_chunks::<2>();
-    ensure!(rest.is_empty(), DamagedSnafu);
+    ensure!(rest.is_empty(), CorruptSnafu);
     let digit = |digit: u8| (digit as char).to_digit(16);
     let byte = |pair: &[u8; 2]| Some((digit(pair[0])? << 4 | digit(pair[1])?) as u8);
-    let bytes = pairs.iter().map(byte).collect::<Option<Vec<u8>>>().context(DamagedSnafu)?;
-    let (checksum, content) = bytes.split_first_chunk::<8>().context(DamagedSnafu)?;
-    ensure!(seahash::hash(content).to_be_bytes() == *checksum, DamagedSnafu);
-    decode(&Bytes::copy_from_slice(content)).ok().context(DamagedSnafu)
+    let bytes = pairs.iter().map(byte).collect::<Option<Vec<u8>>>().context(CorruptSnafu)?;
+    let (checksum, content) = bytes.split_first_chunk::<8>().context(CorruptSnafu)?;
+    ensure!(seahash::hash(content).to_be_bytes() == *checksum, CorruptSnafu);
+    decode(&Bytes::copy_from_slice(content)).ok().context(CorruptSnafu)
 }

@@ -1,4 +1,4 @@
-//! [`WatchToken`]: a place in the changes of a range, on every shard of one cluster, from which a watch goes on.
+//! [`WatchToken`]: the per-shard positions from which to resume a watch on one cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,32 +13,32 @@ use crate::protocol::token::{self, OtherClusterSnafu, TokenError};
 
 const PREFIX: &str = "watch1-";
 
-/// Longest encoded token: two keys, a shard and a revision for each shard, and the few bytes around them.
+/// The maximum encoded size: two keys, an id and a revision per shard, and framing.
 const BYTES_MAX: usize = 2 * (KEY_BYTES_MAX + 1) + SHARDS_MAX as usize * 13 + 56;
 
-/// A place in the changes of a range from which a watch goes on.
+/// A position from which a watch can resume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchToken {
     cluster: u128,
     range: KeyRange,
-    told: Vec<(ShardId, Revision)>,
+    reported: Vec<(ShardId, Revision)>,
 }
 
 impl WatchToken {
-    /// Makes a token for a watch of `range` that has told all changes up to a revision of each shard.
-    pub fn new(cluster: u128, range: KeyRange, told: Vec<(ShardId, Revision)>) -> Self {
-        Self { cluster, range, told }
+    /// Creates a token for a watch on `range`, given the last revision delivered from each shard.
+    pub fn new(cluster: u128, range: KeyRange, reported: Vec<(ShardId, Revision)>) -> Self {
+        Self { cluster, range, reported }
     }
 
-    /// Returns the id of the cluster whose changes the token is about.
+    /// Returns the id of the cluster that the token belongs to.
     pub fn cluster(&self) -> u128 {
         self.cluster
     }
 
-    /// Returns the range, and the revision of each shard, if the token is of this cluster.
+    /// Returns the range and per-shard revisions, if the token belongs to this cluster.
     pub fn open(self, cluster: u128) -> Result<(KeyRange, Vec<(ShardId, Revision)>), TokenError> {
         ensure!(self.cluster == cluster, OtherClusterSnafu { of: self.cluster });
-        Ok((self.range, self.told))
+        Ok((self.range, self.reported))
     }
 }
 
@@ -65,8 +65,9 @@ mod tests {
     #[test]
     fn text_of_a_token_is_pinned() {
         let range = KeyRange { start: "a".into(), end: Some("b".into()) };
-        let told = vec![(ShardId::new(0), Revision::new(9)), (ShardId::new(2), Revision::new(300))];
-        let token = WatchToken::new(7, range, told);
+        let reported =
+            vec![(ShardId::new(0), Revision::new(9)), (ShardId::new(2), Revision::new(300))];
+        let token = WatchToken::new(7, range, reported);
         let text = "watch1-4edad9b2c1e038010107016101016202000902ac02";
         assert_eq!(token.to_string(), text);
         assert_eq!(text.parse::<WatchToken>(), Ok(token));
@@ -76,13 +77,13 @@ mod tests {
     fn longest_token_survives_its_text_and_other_kinds_are_refused() {
         let key = vec![0xff; KEY_BYTES_MAX + 1];
         let range = KeyRange { start: key.clone().into(), end: Some(key.into()) };
-        let told = (0..SHARDS_MAX).map(|shard| (ShardId::new(shard), Revision::new(u64::MAX)));
-        let token = WatchToken::new(u128::MAX, range.clone(), told.clone().collect());
+        let reported = (0..SHARDS_MAX).map(|shard| (ShardId::new(shard), Revision::new(u64::MAX)));
+        let token = WatchToken::new(u128::MAX, range.clone(), reported.clone().collect());
         let text = token.to_string();
         assert_eq!(text.parse::<WatchToken>(), Ok(token.clone()));
-        assert_eq!(token.clone().open(u128::MAX), Ok((range, told.collect())));
+        assert_eq!(token.clone().open(u128::MAX), Ok((range, reported.collect())));
         assert_eq!(token.open(8), Err(TokenError::OtherCluster { of: u128::MAX }));
-        assert_eq!(text.parse::<ScanToken>(), Err(TokenError::Damaged));
-        assert_eq!(text[..text.len() - 2].parse::<WatchToken>(), Err(TokenError::Damaged));
+        assert_eq!(text.parse::<ScanToken>(), Err(TokenError::Corrupt));
+        assert_eq!(text[..text.len() - 2].parse::<WatchToken>(), Err(TokenError::Corrupt));
     }
 }

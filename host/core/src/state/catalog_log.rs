@@ -3,8 +3,8 @@
 //! The change log has the history of keys. This log has the history of everything else that a
 //! backup holds, so that a restore can rewind all of it to one point in time.
 //!
-//! Guarantees that each change leaves its time and the state before it, and that a reader learns
-//! whether changes that it asked for were dropped. Out of scope: the bytes of removed components.
+//! Guarantees that each change records its time and the previous state, and that readers can detect
+//! dropped changes. Out of scope: the contents of removed components.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,7 @@ pub enum CatalogItem {
     Schedule(Name, Option<Box<Schedule>>),
     Quota(Pattern, Option<QuotaLimit>),
     Retention(Retention),
-    /// Stands for the changes that the log has dropped. Its time is that of the latest.
+    /// A placeholder for dropped changes, with the timestamp of the latest one.
     Dropped,
 }
 
@@ -61,13 +61,13 @@ impl CatalogLog {
         while self.bytes > CATALOG_LOG_BYTES_MAX && self.drop_oldest(|_| true) {}
     }
 
-    /// Drops the changes that are older than the retention time, and than an hour.
+    /// Drops changes older than both the retention period and one hour.
     pub fn expire(&mut self, retention: Retention, now: Timestamp) {
         let kept_ms = retention.ms.max(CHANGE_LOG_MS_DEFAULT);
         while self.drop_oldest(|time| now.since(time) > kept_ms) {}
     }
 
-    /// Returns the changes later than `after`, the oldest first.
+    /// Returns the changes later than `after`, oldest first.
     pub fn after(&self, after: Timestamp) -> Vec<CatalogChange> {
         self.rows.values().filter(|change| change.time > after).cloned().collect()
     }

@@ -6,10 +6,9 @@
 //!                           horizon: 400
 //! ```
 //!
-//! Change sets are forgotten in parts, by entry time and by bytes. All of this follows from the log of entries
-//! alone: replicas agree on the horizon, and a reader gets from any replica the changes that it would get from
-//! another, or the answer that they are gone. In memory; the change sets themselves are with the owner of the
-//! state.
+//! Change sets are discarded in parts, by age and size. Retention depends only on the Raft log, so
+//! replicas agree on the horizon: every replica returns the same changes or reports that they were
+//! discarded. This metadata is held in memory; the storage layer holds the change sets.
 
 use std::collections::VecDeque;
 
@@ -19,12 +18,13 @@ use crate::change::ChangeSet;
 use crate::ids::{Revision, Timestamp};
 use crate::limits::{CHANGE_LOG_BYTES_DEFAULT, CHANGE_LOG_MS_DEFAULT, CHANGE_LOG_PARTS};
 
-/// The bounds of a change log. Changes are kept until one of them is passed; with 0 none are kept.
+/// Retention limits. Changes are kept until either is exceeded; 0 disables the change log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// Milliseconds of entry time.
     pub ms: u64,
-    /// Bytes of keys and values before and after the changes, with [`crate::limits::CHANGE_OVERHEAD_BYTES`] for each.
+    /// Bytes of keys and values before and after the changes, with
+    /// [`crate::limits::CHANGE_OVERHEAD_BYTES`] for each.
     pub bytes: u64,
 }
 
@@ -43,7 +43,7 @@ pub struct ChangeLog {
     is_changed: bool,
 }
 
-/// Change sets that are forgotten together.
+/// Change sets that are discarded together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Part {
     /// The last revision.
@@ -55,7 +55,7 @@ struct Part {
     bytes: u64,
 }
 
-/// The present extent of a change log.
+/// The current extent of a change log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeLogStatus {
     pub retention: Retention,
@@ -63,7 +63,7 @@ pub struct ChangeLogStatus {
     pub horizon: Revision,
     /// Entry time of the horizon: all later changes are kept.
     pub horizon_time: Timestamp,
-    /// The bytes that count for the retention.
+    /// The bytes counted against the retention limit.
     pub bytes: u64,
 }
 
@@ -89,13 +89,13 @@ impl ChangeLog {
         self.retention.is_on()
     }
 
-    /// Returns the revision up to which change sets are forgotten. Without change sets it has no meaning while the
-    /// change log is off.
+    /// Returns the revision through which change sets have been discarded. Not meaningful while the
+    /// change log is disabled.
     pub fn horizon(&self) -> Revision {
         self.horizon
     }
 
-    /// Returns the present extent.
+    /// Returns the current extent.
     pub fn status(&self) -> ChangeLogStatus {
         ChangeLogStatus {
             retention: self.retention,
@@ -105,15 +105,15 @@ impl ChangeLog {
         }
     }
 
-    /// Counts a change set of entry time `now`, and forgets the oldest if there are too many.
+    /// Records a change set at entry time `now`, discarding the oldest if over the limit.
     pub fn note(&mut self, set: &ChangeSet, now: Timestamp) {
         let bytes = set.bytes() as u64;
         let Retention { ms, bytes: bytes_max } = self.retention;
-        let has_room = |part: &&mut Part| {
+        let has_capacity = |part: &&mut Part| {
             part.bytes + bytes <= bytes_max / CHANGE_LOG_PARTS
                 && now.since(part.begun) <= ms / CHANGE_LOG_PARTS
         };
-        match self.parts.back_mut().filter(has_room) {
+        match self.parts.back_mut().filter(has_capacity) {
             Some(part) => {
                 (part.last, part.ended) = (set.revision, now);
                 part.bytes += bytes;
@@ -128,7 +128,7 @@ impl ChangeLog {
         self.forget(now);
     }
 
-    /// Forgets all change sets up to `revision`, which the shard has at entry time `now`.
+    /// Discards all change sets up to `revision`, the shard's revision at entry time `now`.
     pub fn begin_after(&mut self, revision: Revision, now: Timestamp) {
         self.parts.clear();
         self.bytes = 0;
@@ -147,8 +147,8 @@ impl ChangeLog {
         self.forget(now);
     }
 
-    /// Forgets what is beyond the retention at entry time `now`. The newest part may have more bytes than allowed: a
-    /// large change set is kept for its time.
+    /// Enforces retention at entry time `now`. The newest part may exceed the size limit, so a
+    /// large change set can be kept for the full period.
     pub fn forget(&mut self, now: Timestamp) {
         let Retention { ms, bytes } = self.retention;
         while let Some(oldest) = self.parts.front().copied()
@@ -161,13 +161,13 @@ impl ChangeLog {
         }
     }
 
-    /// Returns the entry time from which on the oldest change sets are forgotten.
+    /// Returns the entry time at which the oldest change sets expire.
     pub fn next_due(&self) -> Option<Timestamp> {
         let kept = self.retention.ms.checked_add(1)?;
         self.parts.front()?.ended.get().checked_add(kept).map(Timestamp::new)
     }
 
-    /// Returns a copy to be stored, if something changed since the last time.
+    /// Returns a copy to persist, if anything changed since the last call.
     pub fn take_change(&mut self) -> Option<ChangeLog> {
         std::mem::take(&mut self.is_changed).then(|| self.clone())
     }

@@ -1,12 +1,12 @@
-//! The hash of a whole state: everything that a replica has stored.
+//! A hash of everything that a replica has stored.
 //!
-//! Promises that two states with equal hashes hold the same keys with the same records, the same aliases and
-//! components, sessions with their outcomes, leases, tombstones, locks, schedules, uploads with their parts,
-//! the extent of the change log, quotas, and numbers, but for a collision of SHA-256. The hash does not depend on the
-//! implementation of the state, nor on how often the state was stored and loaded.
+//! Guarantees that, barring a SHA-256 collision, states with equal hashes have the same keys,
+//! records, aliases, components, sessions and outcomes, leases, tombstones, locks, schedules,
+//! uploads and parts, change log extent, quotas and counters. The hash is independent of the
+//! state's implementation and of how often it was stored and loaded.
 //!
-//! A digest ([`crate::digest::Digest`]) costs nothing and covers what was computed; this hash covers what is
-//! stored. Leaves out the change sets, the comparison of hashes, and Raft's members.
+//! A digest ([`crate::digest::Digest`]) is cheap and covers what was computed; this hash covers
+//! what is stored. Out of scope: change sets, hash comparison and Raft membership.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,14 +39,14 @@ impl fmt::Display for StateHash {
     }
 }
 
-/// The progress of a replica with the hash of its state as of an entry.
+/// A replica's progress in hashing its state as of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verification {
-    /// The replica reads its state.
+    /// The replica is reading its state.
     Running {
         /// Keys read so far.
         keys: u64,
-        /// Keys in all.
+        /// The total number of keys.
         of: u64,
     },
     /// The hash is computed.
@@ -56,10 +56,10 @@ pub enum Verification {
         /// The last entry applied.
         applied: LogIndex,
     },
-    /// The hash is not known: the replica was opened later, got beyond the entry by a snapshot, or
-    /// has begun other hashes since, of which it keeps [`crate::limits::VERIFICATIONS_MAX`].
+    /// The hash is unavailable: the replica opened after the entry, skipped it by installing a
+    /// snapshot, or evicted the result (it keeps [`crate::limits::VERIFICATIONS_MAX`]).
     Unknown,
-    /// The replica has failed, or there is none. A damaged row is a failure.
+    /// The replica has failed, or there is none. A corrupt row is a failure.
     Failed { reason: String },
 }
 
@@ -84,22 +84,22 @@ enum Part {
     CatalogChange = 17,
 }
 
-/// Hashes a state. `goes_on` gets the number of keys so far; the result is `None` if `goes_on`
-/// returns false. Reads every row, so a damaged row is an error.
+/// Hashes a state. `continues` gets the number of keys so far; the result is `None` if `continues`
+/// returns false. Reads every row, so a corrupt row is an error.
 pub fn hash_state(
     view: &dyn View,
     resident: &Resident,
     header: &Header,
-    goes_on: &dyn Fn(u64) -> bool,
+    continues: &dyn Fn(u64) -> bool,
 ) -> Result<Option<StateHash>, HostError> {
     let mut parts = Parts { sha: Sha256::new(), bytes: 0 };
     let mut keys = 0;
     view.scan(&KeyRange::all(), false, &mut |key, record| {
         parts.record(key, &record);
         keys += 1;
-        goes_on(keys)
+        continues(keys)
     })?;
-    if !goes_on(keys) {
+    if !continues(keys) {
         return Ok(None);
     }
     let aliases = view.components().aliases()?;

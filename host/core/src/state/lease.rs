@@ -1,4 +1,4 @@
-//! Leases: keys attached to a lease are removed when its time is over.
+//! Leases: keys attached to a lease are deleted when it expires.
 //!
 //! ```text
 //! grant 10 s at t=0      keep alive at t=7        due at t=17: an entry stamped 17 or later
@@ -6,24 +6,24 @@
 //!      set a, lease l1       set b, lease l1
 //! ```
 //!
-//! A time to live on a key is a lease of its own: the write grants it, and it ends with the key. Entry time
-//! alone decides when a lease is due, and only an entry ends one, so all replicas agree; a read never looks
-//! at a clock. The leader proposes [`crate::protocol::Command::Tick`] when something is due and there is no
-//! other entry.
+//! A key's TTL is a private lease, granted by the write and removed with the key. Expiration
+//! depends only on entry time and happens only when an entry is applied, so all replicas agree and
+//! reads never consult a clock. The leader proposes [`crate::protocol::Command::Tick`] when
+//! something is due and there are no other entries.
 //!
-//! A shard without service hears no client, so nobody can keep a lease alive. The first entry after such a
-//! gap ([`crate::protocol::Command::Resume`]) gives the time back that leases lost, up to ten seconds each:
+//! Clients cannot renew leases while a shard is unavailable. The first entry after an outage
+//! ([`crate::protocol::Command::Resume`]) restores the lost time, up to ten seconds per lease:
 //!
 //! ```text
 //!             gap
-//! l1 |-----6 s-|xxxxxxxxxxxx|-----6 s-|         6 s were left, and are left again
-//! l2 |---------|xxxxxxxxxxxx|---...---|         an hour was left: the gap counts, for more than 10 s remain
+//! l1 |-----6 s-|xxxxxxxxxxxx|-----6 s-|     6 s remained; they are restored
+//! l2 |---------|xxxxxxxxxxxx|---...---|     1 h remained; not extended, since over 10 s remain
 //! ```
 //!
-//! No lease has more time left than before the gap, so frequent gaps do not make a lease endless.
+//! The remaining TTL never increases, so frequent outages cannot extend a lease forever.
 //!
-//! In memory; [`Leases::take_changes`] gives the owner the changes to store with the batch. The lease of a
-//! key stands in its record. Source of the model: etcd's lease API.
+//! Leases are held in memory; [`Leases::take_changes`] returns the changes to persist with the
+//! batch. Each record stores its key's lease. Modeled on etcd's lease API.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ use crate::limits::{LEASE_KEYS_MAX, LEASE_RESUME_MS, LEASES_MAX};
 pub struct Leases {
     by_id: BTreeMap<LeaseId, Lease>,
     by_due: BTreeSet<(Timestamp, LeaseId)>,
-    /// The keys of all leases: a set for each would have room for eleven keys, and most leases have one.
+    /// One set for all leases: a per-lease set would allocate eleven slots, usually for one key.
     attached: BTreeSet<(LeaseId, Key)>,
     held: Ledger,
     changed: LeaseChanges,
@@ -58,21 +58,21 @@ pub struct LeaseImage {
     pub lease: LeaseId,
     /// The time to live after a grant or a renewal, in milliseconds.
     pub ttl_ms: u64,
-    /// Entry time from which on the lease is over.
+    /// The entry time at which the lease expires.
     pub due: Timestamp,
-    /// True for the lease behind a time to live: it has one key and ends with that key.
+    /// True if the lease implements a single key's TTL and is removed with that key.
     pub is_private: bool,
     /// Only this owner and administrators may renew or revoke the lease, or attach keys to it.
     pub owner: Owner,
 }
 
-/// Changes for the owner to store: leases that were granted or kept alive. `None`: the lease is over.
+/// Granted or renewed leases to persist. `None` marks a removed lease.
 pub type LeaseChanges = BTreeMap<LeaseId, Option<LeaseImage>>;
 
 impl Leases {
-    /// Adds a lease. The caller has checked that there is room.
+    /// Adds a lease. The caller must have checked capacity.
     pub fn grant(&mut self, image: LeaseImage) {
-        assert!(self.has_room_for(1), "more than {LEASES_MAX} leases");
+        assert!(self.has_capacity_for(1), "more than {LEASES_MAX} leases");
         let before = self.by_id.insert(image.lease, Lease { image, keys: 0 });
         assert!(before.is_none(), "lease {} granted twice", image.lease);
         self.by_due.insert((image.due, image.lease));
@@ -85,7 +85,7 @@ impl Leases {
         &self.held
     }
 
-    /// Makes all leases of `owner` due at `now`. Expiry then ends them in bounded steps.
+    /// Makes all leases of `owner` due at `now`. They then expire in bounded steps.
     pub fn release(&mut self, owner: Owner, now: Timestamp) {
         let owned = self.all().filter(|image| image.owner == owner && image.due > now);
         for lease in owned.map(|image| image.lease).collect::<Vec<_>>() {
@@ -93,8 +93,8 @@ impl Leases {
         }
     }
 
-    /// True if this many more leases can be granted.
-    pub fn has_room_for(&self, more: usize) -> bool {
+    /// True if `more` additional leases can be granted.
+    pub fn has_capacity_for(&self, more: usize) -> bool {
         self.by_id.len() + more <= LEASES_MAX
     }
 
@@ -102,12 +102,12 @@ impl Leases {
         self.by_id.get(&lease).map(|lease| &lease.image)
     }
 
-    /// All leases, in order of ids.
+    /// All leases, ordered by id.
     pub fn all(&self) -> impl Iterator<Item = &LeaseImage> {
         self.by_id.values().map(|lease| &lease.image)
     }
 
-    /// Returns the leases behind `after`, in order of ids.
+    /// Returns the leases with ids greater than `after`, in order.
     pub fn after(&self, after: LeaseId) -> impl Iterator<Item = &LeaseImage> {
         self.by_id.range(after.next()..).map(|(_, lease)| &lease.image)
     }
@@ -118,21 +118,20 @@ impl Leases {
         attached.take_while(move |(of, _)| *of == lease).map(|(_, key)| key)
     }
 
-    /// True if this many more keys can be attached to the lease.
-    pub fn has_room_for_keys(&self, lease: LeaseId, more: usize) -> bool {
+    /// True if `more` additional keys can be attached to the lease.
+    pub fn has_capacity_for_keys(&self, lease: LeaseId, more: usize) -> bool {
         self.by_id.get(&lease).map_or(0, |held| held.keys) + more <= LEASE_KEYS_MAX
     }
 
-    /// Renews a lease for its whole time to live from entry time `now`. Returns the time when it is
-    /// due.
+    /// Renews a lease for its full TTL from entry time `now`. Returns the new expiration time.
     pub fn keep_alive(&mut self, lease: LeaseId, now: Timestamp) -> Timestamp {
         let ttl_ms = self.get(lease).expect("the caller has checked that it exists").ttl_ms;
         self.set_due(lease, now.after(ttl_ms));
         now.after(ttl_ms)
     }
 
-    /// Gives leases back the time that they lost from entry time `stopped`, since when the shard had no
-    /// service, until `now`: as much is left as was left then, or [`LEASE_RESUME_MS`].
+    /// Compensates leases for an outage from entry time `stopped` to `now` by restoring the TTL
+    /// that remained at `stopped`, up to [`LEASE_RESUME_MS`].
     pub fn resume(&mut self, stopped: Timestamp, now: Timestamp) {
         let first = (stopped.after(1), LeaseId::NONE);
         let end = (now.after(LEASE_RESUME_MS), LeaseId::NONE);
@@ -167,7 +166,7 @@ impl Leases {
         held.keys += usize::from(self.attached.insert((lease, key.clone())));
     }
 
-    /// Detaches a key; a private lease ends with its key.
+    /// Detaches a key; a private lease is removed with its key.
     pub fn detach(&mut self, lease: LeaseId, key: &Key) {
         let Some(held) = self.by_id.get_mut(&lease) else { return };
         held.keys -= usize::from(self.attached.remove(&(lease, key.clone())));
@@ -176,7 +175,7 @@ impl Leases {
         }
     }
 
-    /// Ends a lease and returns its keys, in order.
+    /// Removes a lease and returns its keys, in order.
     pub fn end(&mut self, lease: LeaseId) -> Vec<Key> {
         let Some(held) = self.by_id.remove(&lease) else { return vec![] };
         self.by_due.remove(&(held.image.due, lease));
@@ -189,8 +188,7 @@ impl Leases {
         keys
     }
 
-    /// Returns the leases that are over at entry time `now`: the first due first, of those the
-    /// lowest id.
+    /// Returns the leases that have expired at entry time `now`, ordered by due time and id.
     pub fn due(&self, now: Timestamp) -> impl Iterator<Item = LeaseId> {
         self.by_due.iter().take_while(move |(due, _)| *due <= now).map(|(_, lease)| *lease)
     }
@@ -200,7 +198,7 @@ impl Leases {
         self.by_due.first().map(|(due, _)| *due)
     }
 
-    /// Returns the number of leases, including those behind a time to live.
+    /// Returns the number of leases, including those that implement key TTLs.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
@@ -209,7 +207,7 @@ impl Leases {
         self.by_id.is_empty()
     }
 
-    /// Takes the changes since the last time. Does no work for each change: apply waits, and they may be a million.
+    /// Takes the pending changes in constant time: this blocks apply, and there may be a million.
     pub fn take_changes(&mut self) -> LeaseChanges {
         std::mem::take(&mut self.changed)
     }
@@ -221,8 +219,7 @@ impl Leases {
         self.by_id.insert(image.lease, Lease { image, keys: 0 });
     }
 
-    /// Checks the invariants after an entry: `attached` are the keys that have a lease by their
-    /// records.
+    /// Checks invariants after an entry. `attached` lists the keys whose records have a lease.
     pub fn check(&self, attached: impl Iterator<Item = (LeaseId, Key)>) {
         let stored: BTreeSet<(LeaseId, Key)> = attached.collect();
         assert_eq!(self.attached, stored, "leases and records name the same keys");

@@ -1,7 +1,7 @@
-//! [`Model`]: the state as plain maps in memory. Every other implementation must equal it.
+//! [`Model`]: the reference implementation of the state, using plain in-memory maps.
 //!
-//! Used by property tests, by the native test harness of functions, and where no disk is wanted.
-//! Leaves out durability and batches: every change is visible at once.
+//! Used by property tests, the native function test harness and diskless setups. Out of scope:
+//! durability and batching; every change is visible immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Model {
         Self::default()
     }
 
-    /// Returns the change sets after `revision` that are kept, the oldest first.
+    /// Returns the change sets after `revision` that are kept, oldest first.
     pub fn changes(&self, revision: Revision) -> impl Iterator<Item = &ChangeSet> {
         let after = revision.max(self.resident.change_log.horizon());
         self.changes.range(after.next()..).map(|(_, set)| set)

@@ -1,13 +1,14 @@
-//! [`Quotas`]: bounds on the keys and bytes that are stored under a prefix, and the exact use of each.
+//! [`Quotas`]: per-prefix limits on stored keys and bytes, with exact usage accounting.
 //!
 //! ```text
-//! a/1  a/2  a/3 | a/4  a/5     a new quota on old keys: entries count them in order, some thousand each.
-//!    counted    |  not yet     A write left of the cursor changes the count; the cursor finds the others.
+//! a/1  a/2  a/3 | a/4  a/5    A new quota counts existing keys in order, thousands per entry.
+//!    counted    |  not yet    Writes behind the cursor adjust the count; it finds the rest.
 //! ```
 //!
-//! A prefix with a whole tag lies on one shard, which has the whole limit. Any other prefix lies on all shards, and each
-//! has an equal share: no shard knows the use of another. In memory; [`Quotas::take_changes`] gives the owner the
-//! changes to store. Leaves out the refusal of writes (`apply/quotas.rs`).
+//! A prefix that contains a complete tag maps to one shard, which gets the full limit. Any other
+//! limit is split evenly among all shards, because shards do not know each other's usage. Quotas
+//! are held in memory; [`Quotas::take_changes`] returns the changes to persist. Out of scope:
+//! rejecting writes (`apply/quotas.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -29,7 +30,7 @@ pub struct Amount {
     pub bytes: u64,
 }
 
-/// The limits of a quota; `None`: any number.
+/// The limits of a quota; `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaLimit {
     pub keys: Option<u64>,
@@ -37,13 +38,13 @@ pub struct QuotaLimit {
     pub bytes: Option<u64>,
 }
 
-/// A quota, as one shard has it.
+/// A quota's state on one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
     pub prefix: Pattern,
-    /// The limit of all shards together.
+    /// The total limit across all shards.
     pub limit: QuotaLimit,
-    /// The use on this shard, by the keys before `cursor`.
+    /// This shard's usage, counting only keys before `cursor`.
     pub used: Amount,
     /// The first key that is not counted yet; `None`: all are counted.
     pub cursor: Option<Bytes>,
@@ -59,7 +60,7 @@ pub struct Quotas {
 }
 
 impl Amount {
-    /// Returns the amount of a key with this value; nothing for an absent key.
+    /// Returns the usage of a key with this value, or zero if it is absent.
     pub fn of(key: &[u8], value: Option<&Value>) -> Amount {
         let bytes = |value: &Value| (key.len() + value.as_bytes().len()) as u64;
         Amount { keys: value.is_some().into(), bytes: value.map_or(0, bytes) }
@@ -86,7 +87,7 @@ impl Amount {
 }
 
 impl Quota {
-    /// Returns the part of the limit that a shard has. The shares of all shards add up to the limit.
+    /// Returns a shard's share of the limit. The shares add up to the limit.
     pub fn share(&self, router: ShardRouter, shard: ShardId) -> QuotaLimit {
         if router.range_shard(&self.prefix.prefix_range()).is_some() {
             return self.limit;
@@ -127,12 +128,12 @@ impl Quotas {
         self.by_prefix.get(prefix)
     }
 
-    /// Returns all quotas, in order of prefixes.
+    /// Returns all quotas, ordered by prefix.
     pub fn iter(&self) -> impl Iterator<Item = &Quota> {
         self.by_prefix.values()
     }
 
-    /// Returns the quotas that a key counts for, the longest prefix first.
+    /// Returns the quotas that apply to a key, longest prefix first.
     pub fn over(&self, key: &[u8]) -> Vec<&Quota> {
         let (mut found, mut upper) = (vec![], Bound::Included(key));
         let last = |upper| self.by_prefix.range::<[u8], _>((Bound::Unbounded, upper)).next_back();
@@ -154,11 +155,11 @@ impl Quotas {
     }
 
     /// Returns true if one more quota fits.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.by_prefix.len() < QUOTAS_MAX
     }
 
-    /// Adds a quota, or replaces that of its prefix.
+    /// Adds or replaces the quota for a prefix.
     pub(crate) fn set(&mut self, quota: Quota) {
         self.changed.insert(Bytes::copy_from_slice(quota.prefix.begin()));
         self.restore(quota);
@@ -170,7 +171,7 @@ impl Quotas {
         self.changed.extend(self.by_prefix.remove_entry(prefix).map(|(prefix, _)| prefix));
     }
 
-    /// Counts a write, by the values before and after it.
+    /// Accounts for a write, given the old and new values.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
         let key = key.as_bytes();
         let (before, after) = (Amount::of(key, before), Amount::of(key, after));
@@ -183,27 +184,27 @@ impl Quotas {
         }
     }
 
-    /// Counts all keys of all quotas again, while `goes_on` returns true. Returns the first quota whose use is another.
+    /// Recounts all quotas while `continues` returns true. Returns the first with incorrect usage.
     pub fn first_miscounted(
         &self,
         view: &dyn View,
-        goes_on: &dyn Fn() -> bool,
+        continues: &dyn Fn() -> bool,
     ) -> Result<Option<&Quota>, HostError> {
         for quota in self.iter() {
             let mut found = Amount::default();
             view.scan(&quota.prefix.prefix_range(), false, &mut |key, record| {
                 let is_counted = quota.has_counted(key);
                 found = found.plus(Amount::of(key, is_counted.then_some(&record.value)));
-                is_counted && goes_on()
+                is_counted && continues()
             })?;
-            if found != quota.used && goes_on() {
+            if found != quota.used && continues() {
                 return Ok(Some(quota));
             }
         }
         Ok(None)
     }
 
-    /// Takes the changes since the last time: prefixes, each with its quota unless the quota is gone.
+    /// Takes the pending changes by prefix; `None` marks a removed quota.
     pub fn take_changes(&mut self) -> Vec<(Bytes, Option<Quota>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.map(|prefix| (prefix.clone(), self.get(&prefix).cloned())).collect()

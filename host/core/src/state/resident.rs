@@ -1,7 +1,7 @@
-//! [`Resident`]: the parts of a shard's state that are in memory as a whole.
+//! [`Resident`]: the parts of a shard's state that are held entirely in memory.
 //!
-//! Each part collects its changes. [`Resident::take_changes`] gives them to the owner, who stores
-//! them with the batch.
+//! Each part tracks its changes. [`Resident::take_changes`] returns them to the storage layer,
+//! which persists them with the batch.
 
 use bytes::Bytes;
 
@@ -16,24 +16,24 @@ use crate::state::tombstone::{TombstoneChanges, Tombstones};
 use crate::state::upload::{UploadChange, Uploads};
 use crate::two_phase::{LockChange, Locks};
 
-/// The parts of a shard's state that are in memory as a whole.
+/// The parts of a shard's state that are held entirely in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resident {
     /// Requests and their outcomes.
     pub sessions: Sessions,
     /// Keys that expire.
     pub leases: Leases,
-    /// Keys that were removed lately.
+    /// Recently deleted keys.
     pub tombstones: Tombstones,
-    /// Keys that transactions across shards hold.
+    /// Keys locked by cross-shard transactions.
     pub locks: Locks,
-    /// Calls that the shard makes later.
+    /// Scheduled calls.
     pub schedules: Schedules,
-    /// Components on their way in.
+    /// Component uploads in progress.
     pub uploads: Uploads,
     /// Which change sets are kept.
     pub change_log: ChangeLog,
-    /// Bounds on the data under prefixes.
+    /// Per-prefix storage limits.
     pub quotas: Quotas,
     /// Recent changes of aliases, schedules, quotas and the retention.
     pub catalog_log: CatalogLog,
@@ -50,14 +50,14 @@ pub struct ResidentChanges {
     pub locks: Vec<LockChange>,
     pub schedules: Vec<ScheduleChange>,
     pub uploads: Vec<UploadChange>,
-    /// `None`: as before.
+    /// `None` if unchanged.
     pub change_log: Option<ChangeLog>,
     pub quotas: Vec<(Bytes, Option<Quota>)>,
     pub catalog_log: Vec<(u64, Option<CatalogChange>)>,
 }
 
 impl Resident {
-    /// Takes the changes since the last time.
+    /// Takes the changes since the last call.
     pub fn take_changes(&mut self) -> ResidentChanges {
         ResidentChanges {
             sessions: self.sessions.take_changes(),
@@ -73,13 +73,12 @@ impl Resident {
         }
     }
 
-    /// Returns the entry time from which on a tick has something to do, or a schedule is due.
+    /// Returns the entry time at which the next tick or schedule is due.
     pub fn next_due(&self) -> Option<Timestamp> {
         self.next_tick().into_iter().chain(self.schedules.next_due()).min()
     }
 
-    /// Returns the entry time from which on a [`crate::protocol::Command::Tick`] has something to
-    /// do.
+    /// Returns the entry time at which the next [`crate::protocol::Command::Tick`] is due.
     pub fn next_tick(&self) -> Option<Timestamp> {
         let Resident { leases, uploads, change_log, quotas, .. } = self;
         let count = quotas.first_uncounted().map(|_| Timestamp::default());

@@ -1,4 +1,4 @@
-//! Schedules: calls that the shard makes by itself, once or repeatedly.
+//! Schedules: one-time or recurring calls that the shard runs automatically.
 //!
 //! ```text
 //! every 10 s from t=10        t=10      t=20      t=30      t=40   t=50
@@ -6,13 +6,12 @@
 //!                                        missed: run once, late; then in step again
 //! ```
 //!
-//! Entry time alone decides when a schedule is due. [`crate::protocol::Command::RunSchedule`]
-//! runs one that is due as an ordinary call, with the permissions that its author has at that time.
-//! The writes of the call and the note of its run are one
-//! entry, so a run happens exactly once, under any leader. Missed runs are not made up for: one late run
-//! counts for all of them. Leaves out calls that touch keys of other shards.
+//! Only entry time determines when a schedule is due. [`crate::protocol::Command::RunSchedule`]
+//! runs it as an ordinary call with its author's current permissions. A single entry applies the
+//! writes and records the run, so each run happens exactly once, even across leader changes. Missed
+//! runs are coalesced into one late run. Out of scope: cross-shard calls.
 //!
-//! In memory; [`Schedules::take_changes`] gives the owner the changes to store with the batch.
+//! Held in memory; [`Schedules::take_changes`] returns the changes to persist with the batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,10 +23,10 @@ use crate::ids::{Caller, ComponentHash, Name, Owner, Timestamp};
 use crate::limits::{NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX};
 use crate::refusal::Refusal;
 
-/// A paused schedule is due so many milliseconds later: no entry time reaches that.
+/// Added to a paused schedule's due time so that entry time never reaches it.
 const PAUSE_MS: u64 = 1 << 62;
 
-/// A new schedule, as a client asks for it.
+/// A client's request to create a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSchedule {
     /// The name on the shard of the call's key. An older schedule with this name is replaced.
@@ -43,9 +42,9 @@ pub struct NewSchedule {
 /// The time of the first call of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FirstRun {
-    /// At this entry time; at once if that has passed.
+    /// At this entry time, or immediately if it has passed.
     At(Timestamp),
-    /// This many milliseconds after the entry that makes the schedule.
+    /// This many milliseconds after the entry that creates the schedule.
     After(u64),
 }
 
@@ -71,15 +70,15 @@ impl NewSchedule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub call: Call,
-    /// The client that made the schedule: the function sees it as its caller.
+    /// The client that created the schedule; the function sees it as the caller.
     pub caller: Caller,
-    /// Entry time from which on the next call is made.
+    /// The entry time at which the next call is due.
     pub due: Timestamp,
-    /// Milliseconds between two calls; `None`: the schedule is gone after one call.
+    /// The interval in milliseconds; `None` removes the schedule after one call.
     pub every_ms: Option<u64>,
     /// The number of calls so far.
     pub runs: u64,
-    /// The last call and its end.
+    /// The last run and its result.
     pub last: Option<LastRun>,
 }
 
@@ -89,7 +88,7 @@ pub struct ScheduledRun {
     pub name: Name,
     /// The SHA-256 of the encoded schedule. A schedule that has changed since does not run.
     pub digest: ComponentHash,
-    /// The scope of the call by the present access list; `None` pauses the schedule instead.
+    /// The call's scope under the current access list; `None` pauses the schedule instead.
     pub scope: Option<CallScope>,
 }
 
@@ -99,17 +98,17 @@ impl ScheduledRun {
     }
 }
 
-/// One call of a schedule, and its end.
+/// One run of a schedule and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRun {
     /// Entry time.
     pub time: Timestamp,
-    /// The end of the call, or the refusal if it was not started.
+    /// How the call ended, or the refusal if it never started.
     pub ended: Result<CallEndKind, Refusal>,
 }
 
 impl Schedule {
-    /// Returns the owner for the name of its author, also if the author is an administrator.
+    /// Returns the owner derived from the author's name, even for an administrator.
     pub fn owner(&self) -> Owner {
         self.call.scope.principal.as_ref().map_or(Owner::ADMIN, |author| Owner::of(&author.name))
     }
@@ -123,7 +122,7 @@ impl Schedule {
         self.due.get() / PAUSE_MS == 1
     }
 
-    /// Returns the schedule paused, or not paused. The schedule keeps the time of its next run.
+    /// Pauses or resumes the schedule, preserving its next run time.
     pub fn with_pause(self, is_paused: bool) -> Self {
         let due = match (self.is_paused(), is_paused) {
             (false, true) => self.due.after(PAUSE_MS),
@@ -133,7 +132,7 @@ impl Schedule {
         Self { due, ..self }
     }
 
-    /// Makes a schedule at entry time `now`.
+    /// Creates a schedule at entry time `now`.
     pub(crate) fn new(new: &NewSchedule, caller: Caller, now: Timestamp) -> Self {
         let due = match new.first {
             FirstRun::At(time) => time,
@@ -143,8 +142,7 @@ impl Schedule {
         Self { call, caller, due, every_ms, runs: 0, last: None }
     }
 
-    /// Returns the schedule after a run: due at the first of its times after the run. `None` if
-    /// there is none.
+    /// Advances the schedule to its first due time after `run`, or returns `None` if there is none.
     pub(crate) fn after_run(mut self, run: LastRun) -> Option<Self> {
         let every_ms = self.every_ms?;
         let missed = run.time.since(self.due) / every_ms;
@@ -163,23 +161,23 @@ pub struct Schedules {
     changed: BTreeSet<Name>,
 }
 
-/// A change for the owner to store.
+/// A change to persist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleChange {
     pub name: Name,
-    /// The present schedule; `None`: gone.
+    /// The current schedule, or `None` if it was removed.
     pub schedule: Option<Schedule>,
 }
 
 impl Schedules {
     /// True if a schedule with this name can be set.
-    pub fn has_room_for(&self, name: &Name) -> bool {
+    pub fn has_capacity_for(&self, name: &Name) -> bool {
         self.by_name.len() < SCHEDULES_MAX || self.by_name.contains_key(name)
     }
 
-    /// Adds or replaces one. The caller has checked that there is room.
+    /// Adds or replaces a schedule. The caller must have checked capacity.
     pub fn set(&mut self, name: Name, schedule: Schedule) {
-        assert!(self.has_room_for(&name), "more than {SCHEDULES_MAX} schedules");
+        assert!(self.has_capacity_for(&name), "more than {SCHEDULES_MAX} schedules");
         self.remove(&name);
         self.changed.insert(name.clone());
         self.restore(name, schedule);
@@ -193,7 +191,7 @@ impl Schedules {
         true
     }
 
-    /// Returns the schedule of this name.
+    /// Looks up a schedule by name.
     pub fn get(&self, name: &Name) -> Option<&Schedule> {
         self.by_name.get(name)
     }
@@ -209,12 +207,12 @@ impl Schedules {
         self.by_due.first().map(|(due, _)| *due)
     }
 
-    /// Returns all schedules, in order of names.
+    /// Returns all schedules, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, &Schedule)> {
         self.by_name.iter()
     }
 
-    /// Takes the changes since the last time.
+    /// Takes the changes since the last call.
     pub fn take_changes(&mut self) -> Vec<ScheduleChange> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         let change = |name: Name| {

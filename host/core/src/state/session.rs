@@ -1,4 +1,4 @@
-//! Sessions: they make a repeated request harmless.
+//! Sessions make retried requests idempotent.
 //!
 //! ```text
 //! sequence   1   2   3   4   5   6   7   8          window of session c1
@@ -6,14 +6,14 @@
 //!                      floor
 //! ```
 //!
-//! A client opens a session through the log and numbers its requests. The state machine keeps each outcome
-//! until the client acknowledges it. A repeat gets the kept outcome. A number at or below the floor gets a
-//! typed refusal, never a second application. The window is bounded in count and bytes, sessions in number
-//! and idle (entry) time. An owner above its share loses its own idle sessions, not those of
-//! others. The log alone decides which sessions fall out, so all replicas agree.
+//! A client opens a session through the log and numbers its requests. The state machine caches each
+//! outcome until the client acknowledges it, and returns it on a retry. A sequence number at or
+//! below the floor is rejected, never reapplied. The window is limited by count and size, and
+//! sessions by count and idle entry time. An owner that exceeds its share loses only its own idle
+//! sessions. Eviction depends only on the log, so all replicas agree.
 //!
-//! In memory; [`Sessions::take_changes`] gives the owner the changes to store with the batch.
-//! Leaves out the proof of the owner's identity: the key of the connection gives it (`aspen-net`).
+//! Sessions are held in memory; [`Sessions::take_changes`] returns the changes to persist with the
+//! batch. Out of scope: authentication, which relies on the connection's key (`aspen-net`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ struct Session {
     floor: u64,
     bytes: usize,
     outcomes: BTreeMap<u64, Bytes>,
-    /// The outcomes that the owner has not taken. Most are forgotten before that.
+    /// Outcomes not yet handed to storage. Most are discarded before that happens.
     unstored: BTreeSet<u64>,
 }
 
@@ -55,7 +55,7 @@ pub struct SessionImage {
     pub session: SessionId,
     /// The client that opened the session; no other client may use it.
     pub caller: Caller,
-    /// The owner whose share the session counts for.
+    /// The owner whose share the session counts against.
     pub owner: Owner,
     /// Entry time of its last request.
     pub used: Timestamp,
@@ -63,18 +63,18 @@ pub struct SessionImage {
     pub floor: u64,
 }
 
-/// A change for the owner to store. Outcomes at or below a stored floor may be dropped.
+/// A change to persist. Outcomes at or below a stored floor may be dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionChange {
     /// The session was opened or used, or its floor rose.
     Touched(SessionImage),
     /// An outcome is kept.
     Kept { session: SessionId, sequence: u64, outcome: Bytes },
-    /// The session is closed: remove everything of it.
+    /// The session was closed; remove all its data.
     Closed(SessionId),
 }
 
-/// A request, as its session knows it.
+/// The status of a request within its session.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RequestStatus {
     /// The request is new: apply it.
@@ -128,7 +128,7 @@ impl Sessions {
         }
     }
 
-    /// Looks a request of `caller` up in its session.
+    /// Looks up a request in the session of `caller`.
     pub fn look(&self, request: &RequestId, caller: &Caller) -> RequestStatus {
         let session = self.by_id.get(&request.session).filter(|s| s.caller == *caller);
         let Some(session) = session else { return RequestStatus::NoSession };
@@ -141,8 +141,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps the outcome of a new request. Forgets the outcomes that the client has, or that do not
-    /// fit.
+    /// Caches a new request's outcome and discards those that are acknowledged or do not fit.
     pub fn keep(&mut self, request: &RequestId, now: Timestamp, outcome: Bytes) {
         let RequestId { session: id, sequence, acknowledged } = *request;
         // The request itself may have closed its session.
@@ -157,7 +156,7 @@ impl Sessions {
         session.bytes += outcome.len();
         session.outcomes.insert(sequence, outcome);
         session.unstored.insert(sequence);
-        // A client that acknowledges numbers it never used must not lift the floor above its own.
+        // Acknowledging unused sequence numbers must not raise the floor past this request.
         session.forget_to(acknowledged.saturating_sub(1).min(sequence.saturating_sub(1)));
         while session.outcomes.len() > SESSION_WINDOW || session.bytes > SESSION_BYTES_MAX {
             let oldest = *session.outcomes.keys().next().expect("the window is not empty");
@@ -169,7 +168,7 @@ impl Sessions {
         self.evict(id, |sessions| sessions.bytes.excess(owner, SESSIONS_BYTES_MAX));
     }
 
-    /// Returns every session with its kept outcomes by sequence number, in order of ids.
+    /// Returns every session with its kept outcomes by sequence number, ordered by id.
     pub fn all(&self) -> impl Iterator<Item = (SessionImage, &BTreeMap<u64, Bytes>)> {
         self.by_id.iter().map(|(id, session)| (session.image(*id), &session.outcomes))
     }
@@ -183,7 +182,7 @@ impl Sessions {
         self.by_id.is_empty()
     }
 
-    /// Takes the changes since the last time, in an order that can be stored as it is.
+    /// Takes the pending changes, in the order in which to persist them.
     pub fn take_changes(&mut self) -> Vec<SessionChange> {
         let mut changes = std::mem::take(&mut self.changes);
         for id in std::mem::take(&mut self.touched) {

@@ -1,7 +1,7 @@
 //! [`State`]: the state of one shard, as `apply` changes it.
 //!
-//! Two implementations live in this repository: memtables over SQLite (`aspen-store`) and a BTreeMap
-//! ([`crate::state::Model`]). Tests hold them equal.
+//! There are two implementations: memtables over SQLite (`aspen-store`) and a BTreeMap
+//! ([`crate::state::Model`]). Tests check that they are equivalent.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::state::catalog_log::{CatalogChange, CatalogItem};
 use crate::state::resident::Resident;
 use crate::view::{Alias, Components, HostError, Record, View};
 
-/// A shard's few numbers, stored with every batch of entries.
+/// A shard's counters and metadata, stored with every batch of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub revision: Revision,
@@ -30,12 +30,11 @@ pub struct Header {
     pub last_lease: LeaseId,
     /// The number of keys.
     pub keys: u64,
-    /// The number of components, with the large ones.
+    /// The number of components, including large ones.
     pub components: u64,
-    /// The number that the last prepare got; see [`crate::two_phase::Vote`].
+    /// The most recently assigned prepare id; see [`crate::two_phase::Vote`].
     pub last_prepare_id: u64,
-    /// Prepares that are not finished. While there are any, reads ask [`crate::two_phase::Locks`]
-    /// first.
+    /// The number of pending prepares. If nonzero, reads check [`crate::two_phase::Locks`] first.
     pub prepared: u64,
     /// The profile of the shard's functions.
     pub profile: ProfileId,
@@ -43,28 +42,28 @@ pub struct Header {
     pub large_components: u64,
 }
 
-/// A shard's state, as `apply` changes it. The changes of a batch become visible to others, and
-/// durable, all at once, when the owner commits the batch.
+/// A shard's state, as modified by `apply`. A batch's changes become visible and durable atomically
+/// when the storage layer commits it.
 pub trait State: View + Components {
     /// Creates or replaces a record.
     fn set(&mut self, key: &Key, record: Record) -> Result<(), HostError>;
 
-    /// Removes a record; it exists.
+    /// Removes a record, which must exist.
     fn remove(&mut self, key: &Key) -> Result<(), HostError>;
 
     /// Stores a component; storing it again changes nothing.
     fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) -> Result<(), HostError>;
 
-    /// Removes a component; it exists.
+    /// Removes a component, which must exist.
     fn remove_component(&mut self, hash: &ComponentHash) -> Result<(), HostError>;
 
     /// Stores an alias.
     fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) -> Result<(), HostError>;
 
-    /// Removes an alias; it exists.
+    /// Removes an alias, which must exist.
     fn remove_alias(&mut self, name: &Name) -> Result<(), HostError>;
 
-    /// Adds a change set to the change log; [`Resident::change_log`] counts it already.
+    /// Appends a change set that [`Resident::change_log`] has already accounted for.
     fn log_changes(&mut self, set: ChangeSet);
 
     /// Adds a change of the current entry to the catalog log, given the item `before` it.
@@ -80,8 +79,7 @@ pub trait State: View + Components {
     /// Returns the parts in memory.
     fn resident(&self) -> &Resident;
 
-    /// Returns the parts in memory, to be changed. The implementation stores the changes with the
-    /// batch.
+    /// Returns the in-memory parts mutably. Changes are persisted with the batch.
     fn resident_mut(&mut self) -> &mut Resident;
 
     /// Returns the state as a [`View`], for a function.

@@ -1,11 +1,11 @@
-//! Tombstones: the keys that were removed lately, with the revisions of their removal.
+//! Tombstones: recently deleted keys and the revisions that deleted them.
 //!
-//! A range read says "no key here changed since revision r". The record of a present key has the revision of
-//! its last change; of removed keys the latest [`TOMBSTONES_MAX`] are remembered here. Removals at or before
-//! the horizon are forgotten, so a range read from before it cannot be decided and is refused. All of this
-//! follows from the log alone, so replicas agree.
+//! A range read asserts "no key here changed since revision r". A live key's record holds the
+//! revision of its last change; tombstones do the same for the latest [`TOMBSTONES_MAX`] deleted
+//! keys. Deletions at or before the horizon are discarded, so an older range read cannot be
+//! validated and is rejected. All of this depends only on the log, so replicas agree.
 //!
-//! In memory; [`Tombstones::take_changes`] gives the owner the changes to store with the batch.
+//! Held in memory; [`Tombstones::take_changes`] returns the changes to persist with the batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,12 +22,12 @@ pub struct Tombstones {
     changed: TombstoneChanges,
 }
 
-/// Changes for the owner to store: keys with the revision of their removal. `None`: the key exists again, or its removal is
-/// forgotten.
+/// Changes to persist: keys and their deletion revisions. `None` means that the key was recreated
+/// or its tombstone was discarded.
 pub type TombstoneChanges = BTreeMap<Key, Option<Revision>>;
 
 impl Tombstones {
-    /// Notes that `key` was removed at `revision`. Forgets the oldest tombstone if there are too
+    /// Records that `key` was removed at `revision`. Forgets the oldest tombstone if there are too
     /// many.
     pub fn bury(&mut self, key: &Key, revision: Revision) {
         self.restore(key.clone(), revision);
@@ -40,7 +40,7 @@ impl Tombstones {
         }
     }
 
-    /// Notes that `key` exists again.
+    /// Records that `key` exists again.
     pub fn raise(&mut self, key: &Key) {
         if let Some(revision) = self.by_key.remove(key) {
             self.by_age.remove(&(revision, key.clone()));
@@ -63,13 +63,13 @@ impl Tombstones {
         self.by_key.get(key).copied()
     }
 
-    /// Returns the removed keys of a range, in order. The range is not empty.
+    /// Returns the deleted keys in a non-empty range, in order.
     pub fn range(&self, range: &KeyRange) -> impl Iterator<Item = (&Key, Revision)> {
         let removed = self.by_key.range::<[u8], _>(range.bounds());
         removed.map(|(key, revision)| (key, *revision))
     }
 
-    /// Takes the changes since the last time. Does no work for each change: apply waits, and they may be 100,000.
+    /// Takes the pending changes in constant time: this blocks apply, and there may be 100,000.
     pub fn take_changes(&mut self) -> TombstoneChanges {
         std::mem::take(&mut self.changed)
     }

@@ -1,15 +1,15 @@
-//! Uploads in parts: large components on their way in, one part in each entry.
+//! Multipart uploads: large components arrive one part per entry.
 //!
 //! ```text
-//! UploadPart at 0, at 1 MiB, ...   each part is a row among the components, under a hash of its own
-//! FinishUpload                     the joined parts are a component of that hash: an alias points to it
-//! nothing for 15 minutes           entry time passes the upload's end: its parts are removed
+//! UploadPart at 0, at 1 MiB, ...   each part is stored as a component row under its own hash
+//! FinishUpload                     the parts become one component, and an alias points to it
+//! idle for 15 minutes              the upload expires and its parts are removed
 //! ```
 //!
-//! Promises that a part cannot be called: its row begins with words that no component begins with. Parts
-//! come in order; the sender of a part is told how many bytes are stored, and goes on from there. An upload
-//! belongs to the client that began it, so no client spoils the upload of another. In memory but for the
-//! parts; [`Uploads::take_changes`] gives the owner the changes to store with the batch.
+//! Guarantees that a part cannot be called, because its row has a prefix that no component has.
+//! Parts arrive in order; each response reports the bytes stored so far, and the sender resumes
+//! from there. An upload belongs to the client that started it, so others cannot interfere. The
+//! metadata is held in memory; [`Uploads::take_changes`] returns the changes to persist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +21,13 @@ use crate::ids::{Caller, ComponentHash, Owner, Timestamp};
 use crate::limits::UPLOAD_IDLE_MS;
 use crate::view::{HostError, View};
 
-/// The begin of the row of a part. A component begins with a zero byte.
+/// The prefix of a part's row. A component starts with a zero byte.
 const PART: &[u8; 16] = b"aspen, one part\n";
 
-/// The id of an upload: its sender, and the hash of the whole.
+/// An upload's id: its sender and the hash of the complete component.
 pub type UploadId = (Caller, ComponentHash);
 
-/// The uploads of a shard that are under way.
+/// A shard's uploads in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Uploads {
     uploads: BTreeMap<UploadId, UploadParts>,
@@ -37,7 +37,7 @@ pub struct Uploads {
 /// The stored parts of an upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadParts {
-    /// Bytes of the whole.
+    /// The total size in bytes.
     pub total: u64,
     /// Bytes stored so far.
     pub bytes: u64,
@@ -48,11 +48,11 @@ pub struct UploadParts {
     pub owner: Owner,
 }
 
-/// A change for the owner to store.
+/// A change to persist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadChange {
     pub upload: UploadId,
-    /// The stored parts; `None`: the upload is over.
+    /// The stored parts, or `None` if the upload was removed.
     pub staged: Option<UploadParts>,
 }
 
@@ -62,7 +62,7 @@ impl UploadParts {
         self.bytes == self.total
     }
 
-    /// Joins the parts; `None` if one is gone.
+    /// Concatenates the parts; returns `None` if one is missing.
     pub fn assemble(&self, view: &dyn View) -> Result<Option<Bytes>, HostError> {
         let mut whole = Vec::with_capacity(self.bytes as usize);
         for part in &self.parts {
@@ -99,7 +99,7 @@ impl Uploads {
         held
     }
 
-    /// Notes that a part was stored as row `part`. Returns the bytes stored so far.
+    /// Records that a part was stored as row `part`. Returns the bytes stored so far.
     pub fn add(
         &mut self,
         upload: UploadId,
@@ -117,7 +117,7 @@ impl Uploads {
         staged.bytes
     }
 
-    /// Notes that an upload goes on: its idle time begins anew.
+    /// Resets an upload's idle timer.
     pub fn touch(&mut self, upload: &UploadId, now: Timestamp) {
         if let Some(staged) = self.uploads.get_mut(upload) {
             staged.touched = now;
@@ -125,7 +125,7 @@ impl Uploads {
         }
     }
 
-    /// Ends an upload. Returns the rows of its parts, to be removed.
+    /// Removes an upload and returns the part rows to delete.
     pub fn remove(&mut self, upload: &UploadId) -> Vec<ComponentHash> {
         let staged = self.uploads.remove(upload);
         if staged.is_some() {
@@ -141,12 +141,12 @@ impl Uploads {
         self.uploads.iter().find_map(due)
     }
 
-    /// Returns the time when the next upload is due.
+    /// Returns the time at which the next upload expires.
     pub fn next_due(&self) -> Option<Timestamp> {
         self.uploads.values().map(UploadParts::due).min()
     }
 
-    /// Takes the changes since the last time.
+    /// Takes the changes since the last call.
     pub fn take_changes(&mut self) -> Vec<UploadChange> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         let change = |upload| UploadChange { staged: self.get(&upload).cloned(), upload };
@@ -159,7 +159,7 @@ impl Uploads {
     }
 }
 
-/// Makes the row of a part. The rows of two parts differ, in one upload and between uploads.
+/// Builds the row for a part. Rows are unique within and across uploads.
 pub(crate) fn upload_row(upload: &UploadId, offset: u64, part: &[u8]) -> Bytes {
     let (caller, component) = upload;
     let offset = offset.to_le_bytes();

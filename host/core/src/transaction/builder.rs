@@ -1,4 +1,4 @@
-//! [`TransactionBuilder`]: makes a transaction in one chain of calls.
+//! [`TransactionBuilder`]: a fluent API for building transactions.
 //!
 //! ```
 //! use aspen_core::ids::Revision;
@@ -7,7 +7,7 @@
 //! use aspen_core::view::Record;
 //! # let seen: Option<Record> = None;
 //! let command = TransactionBuilder::new()
-//!     .read("b", &seen)                             // not written since it was read: the safe form
+//!     .read("b", &seen)                             // unchanged since it was read (safest)
 //!     .read("a", 3)                                 // has version 3
 //!     .absent("c")                                  // does not exist
 //!     .unchanged(KeyRange::prefix("p/"), Revision::new(40)) // no key in here changed since
@@ -18,7 +18,7 @@
 //! # Ok::<(), aspen_core::transaction::BuildError>(())
 //! ```
 //!
-//! Promises that `build` reports the first key or value outside its limits.
+//! Guarantees that `build` reports the first key or value outside its limits.
 
 use bytes::Bytes;
 use snafu::Snafu;
@@ -40,7 +40,7 @@ pub struct TransactionBuilder {
     error: Option<BuildError>,
 }
 
-/// The reasons for which a transaction cannot be built.
+/// Why a transaction could not be built.
 #[derive(Clone, PartialEq, Eq, Snafu)]
 pub enum BuildError {
     /// A key is empty or too long.
@@ -49,7 +49,7 @@ pub enum BuildError {
     /// A value is too long.
     #[snafu(display("{source}"), context(false))]
     Value { source: ValueError },
-    /// The transaction breaks a limit.
+    /// The transaction exceeds a limit.
     #[snafu(display("{refusal}"))]
     Transaction { refusal: Refusal },
 }
@@ -61,9 +61,9 @@ impl TransactionBuilder {
         Self::default()
     }
 
-    /// Expects something of a key. The record that `get` returned, by reference, means "not written
-    /// since, not even with the same value". An integer means that version; it does not notice that
-    /// a key was deleted and created again.
+    /// Adds a precondition on a key. A reference to a record from `get` requires that the key has
+    /// not been written since, even with the same value. An integer requires that version, which
+    /// does not detect that a key was deleted and recreated.
     pub fn read(self, key: impl AsRef<[u8]>, expected: impl Into<Expectation>) -> Self {
         let expected = expected.into();
         self.with(|builder| {
@@ -85,12 +85,12 @@ impl TransactionBuilder {
         self
     }
 
-    /// Creates or replaces a key. The key loses the time to live that it had.
+    /// Creates or replaces a key, clearing any TTL.
     pub fn write(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.write_expiring(key, value, Expiry::Never)
     }
 
-    /// Creates or replaces a key that stays for a time, or as long as a lease.
+    /// Creates or replaces a key with a TTL or lease.
     pub fn write_expiring(
         self,
         key: impl AsRef<[u8]>,
@@ -105,7 +105,7 @@ impl TransactionBuilder {
         })
     }
 
-    /// Removes a key; an absent key is no error.
+    /// Removes a key; an absent key is not an error.
     pub fn delete(self, key: impl AsRef<[u8]>) -> Self {
         self.with(|builder| {
             builder.write_set.push(WriteOp::Delete { key: to_key(key.as_ref())? });
@@ -191,7 +191,8 @@ mod tests {
         let many = (0..=TXN_OPS_MAX).fold(new(), |builder, _| builder.delete("k"));
         check(
             many,
-            "transaction has 0 reads and 1025 writes, limit is 1024 together: split the transaction",
+            "transaction has 0 reads and 1025 writes, limit is 1024 together: split the \
+             transaction",
         );
         for ttl_ms in [0, LEASE_TTL_MS_MAX + 1] {
             let want = format!("time to live is {ttl_ms} ms, allowed are 1 to {LEASE_TTL_MS_MAX}");

@@ -1,4 +1,4 @@
-//! [`ConflictError`]: a key that was not as a transaction expected; and the conflicts of one answer.
+//! [`ConflictError`]: a key that failed validation, and the list of conflicts in a response.
 
 use std::fmt;
 
@@ -11,21 +11,21 @@ use crate::limits::{CONFLICTS_MAX, RESULTS_BYTES_MAX};
 use crate::transaction::read_set::Expectation;
 use crate::view::Record;
 
-/// A key that was not as the transaction expected.
+/// A key that did not meet the transaction's expectation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictError {
     pub key: Key,
     pub expected: Expectation,
-    /// The present version and mod revision.
+    /// The current version and mod revision.
     pub actual: Actual,
-    /// The present record, if it was asked for, exists, and fits: the records of one answer carry
-    /// [`crate::limits::RESULTS_BYTES_MAX`] bytes at most.
+    /// The current record, if it was requested, exists and fits within the response's limit of
+    /// [`crate::limits::RESULTS_BYTES_MAX`] bytes.
     pub record: Option<Record>,
 }
 
 debug_is_text!(ConflictError);
 
-/// The numbers of a key without its value. Both are 0 if the key is absent.
+/// A key's version and mod revision. Both are 0 if the key is absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actual {
     pub version: Version,
@@ -33,17 +33,17 @@ pub struct Actual {
     pub mod_revision: Revision,
 }
 
-/// The conflicts of one answer, within its limits.
+/// A bounded list of conflicts for one response.
 #[derive(Debug)]
 pub struct Conflicts {
     found: Vec<ConflictError>,
-    /// Bytes of keys and values for which the answer still has room.
-    room: usize,
+    /// The remaining capacity for keys and values, in bytes.
+    space: usize,
 }
 
 impl Default for Conflicts {
     fn default() -> Conflicts {
-        Conflicts { found: vec![], room: RESULTS_BYTES_MAX }
+        Conflicts { found: vec![], space: RESULTS_BYTES_MAX }
     }
 }
 
@@ -56,14 +56,14 @@ impl Conflicts {
         let key = conflict.key.as_bytes().len();
         let bytes =
             conflict.record.as_ref().map_or(0, |record| key + record.value.as_bytes().len());
-        match bytes <= self.room {
-            true => self.room -= bytes,
+        match bytes <= self.space {
+            true => self.space -= bytes,
             false => conflict.record = None,
         }
         self.found.push(conflict);
     }
 
-    /// Returns the conflicts, in the order in which they came.
+    /// Returns the conflicts in insertion order.
     pub fn into_found(self) -> Vec<ConflictError> {
         self.found
     }
@@ -87,7 +87,7 @@ impl fmt::Display for ConflictError {
 impl std::error::Error for ConflictError {}
 
 impl Actual {
-    /// Returns the numbers of a record, or those of an absent key.
+    /// Returns the version and mod revision of a record or an absent key.
     pub fn of(record: Option<&Record>) -> Actual {
         match record {
             Some(record) => Actual { version: record.version, mod_revision: record.mod_revision },

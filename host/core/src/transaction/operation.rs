@@ -1,6 +1,6 @@
-//! The operations of a transaction, one step each: gets, writes, and steps on leases.
+//! Transaction operations: gets, writes and lease operations.
 //!
-//! Leaves out how an operation is applied (`apply/writer.rs`).
+//! Out of scope: how an operation is applied (`apply/writer.rs`).
 
 use serde::{Deserialize, Serialize};
 
@@ -12,17 +12,17 @@ use crate::view::Record;
 /// One step of a transaction; each has one result, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Reads a key, as the earlier operations left it.
+    /// Reads a key, including the effects of earlier operations.
     Get(Key),
     /// Writes a key.
     Write(WriteOp),
-    /// Does as [`Self::GrantNamed`], in a log of an early build: the id does not tell the shard.
+    /// A legacy variant of [`Self::GrantNamed`] whose lease id does not encode the shard.
     Grant { ttl_ms: u64 },
-    /// Renews a lease for its whole time to live.
+    /// Renews a lease for its full TTL.
     KeepAlive(LeaseId),
-    /// Ends a lease: its keys are removed.
+    /// Revokes a lease and deletes its keys.
     Revoke(LeaseId),
-    /// Grants a lease for `ttl_ms` milliseconds of entry time. Its id tells the shard.
+    /// Grants a lease for `ttl_ms` milliseconds of entry time. Its id encodes the shard.
     GrantNamed {
         /// 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
         ttl_ms: u64,
@@ -32,41 +32,41 @@ pub enum Operation {
 /// One write of a write set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteOp {
-    /// Creates or replaces.
+    /// Creates or replaces a key.
     Set {
         key: Key,
         value: Value,
-        /// The time for which the record stays.
+        /// When the record expires.
         expiry: Expiry,
     },
-    /// Removes; an absent key is no error.
+    /// Deletes a key if it exists.
     Delete { key: Key },
-    /// Writes a key's present value again with another expiry; nothing happens if the key is
-    /// absent. A write like any other: version and mod revision change.
+    /// Changes a key's expiry if the key exists. Like any other write, this updates its version and
+    /// mod revision.
     Expire {
         key: Key,
-        /// The time for which the record stays.
+        /// When the record expires.
         expiry: Expiry,
     },
 }
 
-/// The time that a key stays after a write.
+/// How long a key lives after a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expiry {
-    /// Until the key is removed. It loses the lease or time to live that it had.
+    /// Until the key is deleted. Clears any lease or TTL.
     #[default]
     Never,
-    /// As before this write.
+    /// Keeps the existing expiry.
     Keep,
     /// As long as this lease.
     Lease(LeaseId),
-    /// This many milliseconds of entry time, 1 to [`crate::limits::LEASE_TTL_MS_MAX`]: a lease of its own, which
-    /// ends when the key is written without it or removed.
+    /// A TTL in milliseconds of entry time, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`]. Uses a
+    /// private lease, which is removed when the key is deleted or overwritten without it.
     After(u64),
 }
 
 impl WriteOp {
-    /// Makes a set of a key that stays until it is removed.
+    /// Creates a write with no expiry.
     pub fn set(key: Key, value: Value) -> WriteOp {
         WriteOp::Set { key, value, expiry: Expiry::Never }
     }
@@ -96,7 +96,7 @@ impl WriteOp {
         }
     }
 
-    /// Returns the bytes of key and value.
+    /// Returns the combined size of the key and value.
     pub fn bytes(&self) -> usize {
         match self {
             WriteOp::Set { key, value, .. } => key.as_bytes().len() + value.as_bytes().len(),
@@ -122,7 +122,7 @@ impl Operation {
         }
     }
 
-    /// Returns the shard on which the operation can be done; `None` if that is any shard.
+    /// Returns the shard on which the operation must run, or `None` for any shard.
     pub fn shard(&self, router: &ShardRouter) -> Option<ShardId> {
         match self {
             Operation::KeepAlive(lease) | Operation::Revoke(lease) => lease.shard(),
@@ -152,27 +152,27 @@ impl Operation {
 /// The result of one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationResult {
-    /// Of a get: the record.
+    /// The record returned by a get.
     Got(Option<Record>),
-    /// Of a set: the key's new version. Of an expire: 0 if the key was absent.
+    /// The key's new version; 0 if an expire found no key.
     Written { version: Version },
-    /// Of a delete: the version that was removed, 0 if there was none.
+    /// The deleted version, or 0 if the key was absent.
     Deleted { version: Version },
-    /// Of a grant.
+    /// The lease was granted.
     Granted { lease: LeaseId },
-    /// Of a keep-alive.
+    /// The lease was renewed.
     KeptAlive {
-        /// Entry time at which the lease is over.
+        /// The entry time at which the lease expires.
         due: Timestamp,
     },
-    /// Of a revoke.
+    /// The lease was revoked.
     Revoked {
-        /// The number of keys that went with the lease.
+        /// The number of keys deleted with the lease.
         keys: u64,
     },
 }
 
-/// Returns the bytes of keys and values that the gets among `operations` bring back.
+/// Returns the total size of the keys and values returned by the gets in `operations`.
 pub fn got_bytes(operations: &[Operation], results: &[OperationResult]) -> usize {
     let got = |(operation, result): (&Operation, &OperationResult)| match result {
         OperationResult::Got(record) => {

@@ -1,7 +1,7 @@
-//! The read set of a transaction: the claims that must still hold when the transaction commits.
+//! A transaction's read set: the conditions that must still hold at commit.
 //!
-//! Promises that a checked read set is within its limits ([`check_read_set`]). Leaves out how the reads
-//! are compared with the present (`apply/reads.rs`).
+//! Guarantees that a checked read set is within its limits ([`check_read_set`]). Out of scope:
+//! validation against the current state (`apply/reads.rs`).
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
 use crate::view::Record;
 
-/// One read of a read set, with the expectation that the transaction has of it.
+/// One read in a read set, with its expected state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Read {
     /// A read of one key.
@@ -29,32 +29,32 @@ pub enum Read {
         range: KeyRange,
         /// The revision that the range was read at, on that shard.
         unchanged_since: Revision,
-        /// The shard; `None`: the one that all keys of the range live on. A range on several shards
-        /// is a read of each of them.
+        /// The shard, or `None` if the range maps to just one. A range that spans several shards
+        /// needs one read per shard.
         shard: Option<ShardId>,
     },
 }
 
-/// An expectation of a key. An absent key counts as version 0, all revisions 0, no lease.
+/// A key's expected state. An absent key has version 0, revisions 0 and no lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expectation {
     /// The key does not exist.
     Absent,
-    /// The key has this version. Blind to delete-and-recreate: a new key counts from 1 again.
-    /// `Version(0)` means absent.
+    /// The key has this version. Does not detect delete-and-recreate, because versions restart
+    /// at 1. `Version(0)` means absent.
     Version(Version),
     /// The key was last written at this revision: the safe default.
     ModRevision(Revision),
     /// The key was neither written nor removed after the revision, as in a range read.
     UnchangedSince(Revision),
-    /// A comparison, as etcd's transactions have it.
+    /// An etcd-style comparison.
     Compare(Compare),
 }
 
 /// A comparison of a property of a key (left) with an operand (right).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
-    /// The value, in the order of bytes. Does not hold for an absent key, with any relation.
+    /// Compares the value bytewise. Always false for an absent key.
     Value(Relation, Value),
     Version(Relation, Version),
     /// The revision that created it.
@@ -122,7 +122,7 @@ impl Relation {
     }
 }
 
-/// Returns the single keys of a read set.
+/// Returns the keys of the point reads in a read set.
 pub fn read_keys(reads: &[Read]) -> impl Iterator<Item = &Key> {
     reads.iter().filter_map(|read| match read {
         Read::Key { key, .. } => Some(key),
@@ -130,7 +130,7 @@ pub fn read_keys(reads: &[Read]) -> impl Iterator<Item = &Key> {
     })
 }
 
-/// Refuses a read set above its limits, or with a range that starts at or after its end.
+/// Rejects a read set that exceeds its limits or has an empty or inverted range.
 pub fn check_read_set(reads: &[Read]) -> Result<(), Refusal> {
     if reads.len() > TXN_OPS_MAX {
         return Err(Refusal::TooManyReadsAndWrites { reads: reads.len() as u64, writes: 0 });

@@ -1,4 +1,4 @@
-//! [`Transact`]: a transaction as the log holds it. Reads that must still hold, and operations.
+//! [`Transact`]: a transaction as stored in the log, with its read set and operations.
 //!
 //! ```text
 //! client A                          client B                         shard
@@ -9,9 +9,9 @@
 //! get x -> 6, mod revision r8; x was r8: set x 7   -------------->  x = 7   r9
 //! ```
 //!
-//! Promises that checks and operations are one atomic step at one point of the log: all operations
-//! happen or none. Every form of write (see `write_command.rs`) becomes this one form, so one rule sets
-//! all versions and revisions. Leaves out how a transaction is applied (`apply/transact.rs`).
+//! Guarantees that validation and operations form one atomic step at one log position. Every kind
+//! of write (see `write_command.rs`) is converted to this type, so a single rule assigns all
+//! versions and revisions. Out of scope: applying it (`apply/transact.rs`).
 
 use std::collections::BTreeSet;
 
@@ -23,22 +23,22 @@ use crate::refusal::Refusal;
 use crate::transaction::operation::{Expiry, Operation, WriteOp};
 use crate::transaction::read_set::{Read, check_read_set, read_keys};
 
-/// If every read still holds, do `then`; else do `otherwise`, or nothing.
+/// Runs `then` if every read is still valid, or else `otherwise`, if present.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transact {
     /// Checked in order, against the state before the operations. A key may occur more than once.
     pub reads: Vec<Read>,
-    /// Done in order; each operation sees the effects of the earlier ones. A key written twice gets
-    /// two versions and one revision; the last value stays.
+    /// Executed in order; each operation sees the effects of earlier ones. A key written twice gets
+    /// two versions and one revision, and the last value wins.
     pub then: Vec<Operation>,
-    /// Done if a read does not hold. `None`: the outcome is a conflict that names each failed read.
+    /// Executed if a read fails. If `None`, the outcome is a conflict that lists the failed reads.
     pub otherwise: Option<Vec<Operation>>,
-    /// True: a conflict carries the present records back, so that a retry needs no read.
+    /// If true, a conflict returns the current records, so a retry need not reread them.
     pub return_values: bool,
 }
 
 impl Transact {
-    /// Makes a transaction of writes without a condition.
+    /// Creates a transaction of unconditional writes.
     pub fn writes(writes: impl IntoIterator<Item = WriteOp>) -> Transact {
         let then = writes.into_iter().map(Operation::Write).collect();
         Transact { then, ..Transact::default() }
@@ -49,7 +49,7 @@ impl Transact {
         self.then.iter().chain(self.otherwise.iter().flatten())
     }
 
-    /// Checks the limits that the transaction alone decides.
+    /// Checks the limits that do not depend on the shard's state.
     pub fn check(&self) -> Result<(), Refusal> {
         let is_get = |operation: &&Operation| matches!(operation, Operation::Get(_));
         let gets = self.operations().filter(is_get).count();
@@ -76,18 +76,18 @@ impl Transact {
         operations + self.reads.iter().map(Read::bytes).sum::<usize>()
     }
 
-    /// Returns the number of leases that the transaction grants at most.
+    /// Returns the maximum number of leases that the transaction can grant.
     pub fn leases(&self) -> usize {
         self.operations().filter(|operation| operation.ttl_ms().is_some()).count()
     }
 
-    /// Returns every single key of the transaction; ranges are not among them.
+    /// Returns the transaction's individual keys, excluding ranges.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         read_keys(&self.reads).chain(self.operations().filter_map(Operation::key))
     }
 
-    /// Refuses a form that cannot be done across shards.
-    pub fn check_across(&self) -> Result<(), Refusal> {
+    /// Rejects a transaction that cannot run across shards.
+    pub fn check_cross_shard(&self) -> Result<(), Refusal> {
         for branch in [&self.then[..], self.otherwise.as_deref().unwrap_or_default()] {
             let mut written: BTreeSet<&Key> = BTreeSet::new();
             for operation in branch {

@@ -1,6 +1,6 @@
-//! [`WriteCommand`]: the forms in which users write. Each form becomes one [`Transact`].
+//! [`WriteCommand`]: the user-facing write commands. Each converts to one [`Transact`].
 //!
-//! Promises nothing of its own: the meaning of a form is the transaction that the form becomes.
+//! A command's semantics are those of the transaction that it converts to.
 //!
 //! ```
 //! use aspen_core::ids::{LeaseId, Revision};
@@ -21,7 +21,9 @@
 //!     // An integer expects a version, a `Revision` a mod revision.
 //!     WriteCommand::CompareAndSwap { key: k(), expected: 3.into(), value: v() },
 //!     WriteCommand::CompareAndDelete { key: k(), expected: Revision::new(9).into() },
-//!     WriteCommand::Batch { operations: vec![Operation::Get(k()), WriteOp::set(k(), v()).into()] },
+//!     WriteCommand::Batch {
+//!         operations: vec![Operation::Get(k()), WriteOp::set(k(), v()).into()],
+//!     },
 //!     WriteCommand::ConditionalBatch {
 //!         conditions: vec![Read::key(k(), 3)],
 //!         operations: vec![WriteOp::Delete { key: k() }.into()],
@@ -52,41 +54,40 @@ use crate::transaction::operation::{Expiry, Operation, WriteOp};
 use crate::transaction::read_set::{Expectation, Read};
 use crate::transaction::transact::Transact;
 
-/// A write. All forms are atomic, and all set versions and revisions by one rule.
+/// A write. All variants are atomic and assign versions and revisions in the same way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteCommand {
     /// Creates or replaces one key.
     Set { key: Key, value: Value },
-    /// Creates or replaces one key that is removed again after a time or with a lease.
+    /// Creates or replaces one key with a TTL or lease.
     SetExpiring { key: Key, value: Value, expiry: Expiry },
     /// Creates or replaces several keys.
     SetMulti {
-        /// Keys and values; of a key that occurs twice the last value stays.
+        /// Keys and values; for a duplicate key, the last value wins.
         pairs: Vec<(Key, Value)>,
     },
     /// Removes one key.
     Delete { key: Key },
     /// Removes several keys.
     DeleteMulti {
-        /// The keys; absent ones are no error.
+        /// The keys; absent ones are ignored.
         keys: Vec<Key>,
     },
     /// Writes one key if it is as expected.
     CompareAndSwap { key: Key, expected: Expectation, value: Value },
     /// Removes one key if it is as expected.
     CompareAndDelete { key: Key, expected: Expectation },
-    /// Does all operations in order.
+    /// Executes all operations in order.
     Batch { operations: Vec<Operation> },
-    /// Does all operations in order if every condition holds, else none.
+    /// Executes all operations in order, but only if every condition holds.
     ConditionalBatch { conditions: Vec<Read>, operations: Vec<Operation> },
-    /// Compare, then, else: as etcd's transaction. Commits either way; the outcome tells the
-    /// branch.
+    /// An etcd-style if/then/else. Commits either way; the outcome reports which branch ran.
     CompareThenElse {
         /// All must hold for `then`.
         compare: Vec<Read>,
-        /// Done if all comparisons hold.
+        /// Executed if all comparisons hold.
         then: Vec<Operation>,
-        /// Done if one does not hold.
+        /// Executed if any comparison fails.
         otherwise: Vec<Operation>,
     },
     /// Writes `write_set` if everything in `read_set` still holds.
@@ -101,11 +102,11 @@ pub enum WriteCommand {
         /// The time to live in milliseconds.
         ttl_ms: u64,
     },
-    /// Renews a lease for its whole time to live.
+    /// Renews a lease for its full TTL.
     LeaseKeepAlive { lease: LeaseId },
-    /// Ends a lease and removes its keys.
+    /// Revokes a lease and deletes its keys.
     LeaseRevoke { lease: LeaseId },
-    /// Attaches a key to a lease; the value stays.
+    /// Attaches a key to a lease without changing its value.
     LeaseAttach { key: Key, lease: LeaseId },
 }
 

@@ -1,4 +1,4 @@
-//! The votes on a transaction across shards, the decision, and the answer to the client.
+//! Votes, decisions and client replies for cross-shard transactions.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::two_phase::step::Finish;
 pub struct Vote {
     /// The id of this prepare on its shard.
     pub prepare_id: u64,
-    /// True if the reads of the part hold.
+    /// True if this shard's reads are still valid.
     pub reads_hold: bool,
     /// The results that the operations of `then` will have.
     pub then: Vec<OperationResult>,
@@ -24,16 +24,16 @@ pub struct Vote {
 /// The decision on an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// The attempt is done.
+    /// The attempt commits.
     Commit {
-        /// The branch that is done.
+        /// The branch to apply.
         branch: Branch,
-        /// The prepares that count, of the shards other than the coordinator's.
+        /// The prepares to commit on shards other than the coordinator's.
         prepare_ids: Vec<(ShardId, u64)>,
         /// The commit time, the same on all shards: entry time of the decision.
         time: Timestamp,
     },
-    /// Nothing is done.
+    /// The attempt has no effect.
     Abort,
 }
 
@@ -46,7 +46,7 @@ pub enum Branch {
     Otherwise,
 }
 
-/// The answer to the client of a committed transaction across shards.
+/// The reply to the client for a committed cross-shard transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitReply {
     /// The result of each operation of the branch.
@@ -56,25 +56,24 @@ pub enum CommitReply {
     Function(Box<FunctionRun>),
 }
 
-/// The last run of a function across shards. No replica repeats the run, so the entry tells what
-/// the function did.
+/// The final run of a cross-shard function. Replicas do not repeat the run, so the entry records
+/// its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionRun {
     /// The component as the caller named it.
     pub named: ComponentRef,
-    /// The caller's key, of the coordinator's shard: a name may mean another component for another
-    /// key.
+    /// The call's key, on the coordinator's shard. An alias may resolve differently for each key.
     pub key: Key,
-    /// The component that ran. The attempt commits only if the name still means this component.
+    /// The component that ran. The attempt commits only if the alias still resolves to it.
     pub component: ComponentHash,
     pub function: String,
     pub end: CallEnd,
     pub fuel: Fuel,
     /// The number of keys written.
     pub writes: u32,
-    /// Lines of the log, bounded.
+    /// The log output, limited in size.
     pub log: Vec<String>,
-    /// The duration in microseconds, by the clock of the node that ran the function.
+    /// The duration in microseconds, measured on the node that ran the function.
     pub micros: u64,
 }
 
@@ -99,7 +98,7 @@ impl Decision {
         prepare_ids.iter().map(finish).collect()
     }
 
-    /// Returns the branch that is done, if one is.
+    /// Returns the committed branch, if any.
     pub fn branch(&self) -> Option<Branch> {
         match self {
             Decision::Abort => None,
@@ -109,8 +108,7 @@ impl Decision {
 }
 
 impl FunctionRun {
-    /// Returns the parts of the call that its outcome does not have; `None` if the call was not
-    /// started.
+    /// Returns the call details that the outcome omits, or `None` if the call never started.
     pub(crate) fn called(&self) -> Option<CallReport> {
         let FunctionRun { component, fuel, ref log, .. } = *self;
         let ended = CallEndKind::of(&self.end)?;

@@ -1,15 +1,15 @@
-//! Locks: the prepares of transactions across shards on this shard, and the decisions made here.
+//! Locks: this shard's prepared cross-shard transactions and the decisions that it has made.
 //!
 //! ```text
 //! held \ wanted       read    write
-//! read (or a range)   yes     no       from prepare to finish; no transaction waits while it holds
-//! write               no      no       locks, so there is no deadlock
+//! read (or a range)   yes     no       Locks are held from prepare to finish. Holders never
+//! write               no      no       wait, so there is no deadlock.
 //! ```
 //!
-//! Promises that the state which a prepare saw stays until the prepare is finished: its reads hold, the
-//! absent keys of its ranges included, and its results are those of its vote. In memory;
-//! [`Locks::take_changes`] gives the owner the changes to store with the batch. Leaves out how a lock
-//! without a driver is resolved (`aspen-node`).
+//! Guarantees that the state seen by a prepare is stable until it finishes: its reads remain valid,
+//! including absent keys in its ranges, and its results match its vote. Locks are held in memory;
+//! [`Locks::take_changes`] returns the changes to persist with the batch. Out of scope: resolving
+//! orphaned locks (`aspen-node`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub struct Locks {
     bytes: Ledger,
     leases: Ledger,
     decided: BTreeMap<TxnId, Decision>,
-    /// The aborted ones of `decided`: they are forgotten by age.
+    /// The aborted attempts in `decided`, which expire by age.
     aborted: BTreeSet<TxnId>,
     changed: BTreeSet<TxnId>,
 }
@@ -41,7 +41,7 @@ pub struct Locks {
 /// A prepare that is not finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingPrepare {
-    /// The id of this prepare on its shard: a repeat of the attempt has another.
+    /// The id of this prepare on its shard; a repeated prepare gets a new one.
     pub prepare_id: u64,
     /// The operations that are applied if the attempt commits.
     pub part: Transact,
@@ -55,11 +55,11 @@ struct Holders {
     readers: BTreeSet<TxnId>,
 }
 
-/// A change for the owner to store: the present prepare and decision of an attempt.
+/// A change to persist: an attempt's current prepare and decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockChange {
     pub txn: TxnId,
-    /// The prepare on this shard; `None`: none any more.
+    /// The prepare on this shard, or `None` if it has finished.
     pub prepared: Option<Arc<PendingPrepare>>,
     /// The decision of this shard; `None`: none yet, or it is forgotten.
     pub decision: Option<Decision>,
@@ -71,7 +71,7 @@ impl Locks {
         self.prepared.get(txn)
     }
 
-    /// Returns all prepares, the oldest attempt first.
+    /// Returns all prepares, oldest attempt first.
     pub fn all_prepared(&self) -> impl Iterator<Item = (&TxnId, &Arc<PendingPrepare>)> {
         self.prepared.iter()
     }
@@ -81,13 +81,13 @@ impl Locks {
         self.decided.get(txn)
     }
 
-    /// Returns all remembered decisions, the oldest attempt first.
+    /// Returns all remembered decisions, oldest attempt first.
     pub fn all_decided(&self) -> impl Iterator<Item = (&TxnId, &Decision)> {
         self.decided.iter()
     }
 
-    /// True if one more decision can be remembered.
-    pub fn has_room_for_decision(&self) -> bool {
+    /// True if there is capacity for another decision.
+    pub fn has_capacity_for_decision(&self) -> bool {
         self.decided.len() < DECISIONS_MAX
     }
 
@@ -96,12 +96,12 @@ impl Locks {
         self.prepared.is_empty()
     }
 
-    /// Returns the numbers of leases that the prepares will grant.
+    /// Returns the number of leases that the prepares will grant, per owner.
     pub fn leases(&self) -> &Ledger {
         &self.leases
     }
 
-    /// Returns the numbers of prepares.
+    /// Returns the number of prepares per owner.
     pub fn prepares(&self) -> &Ledger {
         &self.prepares
     }
@@ -160,8 +160,7 @@ impl Locks {
         })
     }
 
-    /// Returns an attempt that keeps others from doing a transaction, in either branch. Does not
-    /// look at leases.
+    /// Returns an attempt that blocks either branch of a transaction. Ignores leases.
     pub fn blocks(&self, transact: &Transact) -> Option<TxnId> {
         if self.is_free() {
             return None;
@@ -200,14 +199,13 @@ impl Locks {
         Some(prepared)
     }
 
-    /// Remembers a decision.
+    /// Records a decision.
     pub fn decide(&mut self, txn: TxnId, decision: Decision) {
         self.restore_decision(txn, decision);
         self.changed.insert(txn);
     }
 
-    /// Forgets a commit that every shard has applied. An abort stays remembered: see
-    /// [`Self::expire`].
+    /// Discards a commit that every shard has applied. Aborts are retained; see [`Self::expire`].
     pub fn forget(&mut self, txn: &TxnId) {
         if !self.aborted.contains(txn) && self.decided.remove(txn).is_some() {
             self.changed.insert(*txn);
@@ -230,7 +228,7 @@ impl Locks {
         }
     }
 
-    /// Takes the changes since the last time, the oldest attempt first.
+    /// Takes the changes since the last call, oldest attempt first.
     pub fn take_changes(&mut self) -> Vec<LockChange> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         let change = |txn| LockChange {

@@ -1,4 +1,4 @@
-//! The steps of a transaction across shards, as commands: prepare, decide, finish.
+//! The steps of a cross-shard transaction, as commands: prepare, decide, finish.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ pub struct Prepare {
     pub txn: TxnId,
     /// The part of the transaction on this shard.
     pub part: Transact,
-    /// The owner whose share the locks count for, and who holds the leases of its writes.
+    /// The owner that is charged for the locks and holds any leases created by the writes.
     pub owner: Owner,
 }
 
@@ -20,21 +20,20 @@ pub struct Prepare {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decide {
     pub txn: TxnId,
-    /// The decision. The time of a commit is that of the latest prepare: entry time rises to it.
+    /// The decision. A commit carries the latest prepare's time, and entry time advances to it.
     pub decision: Decision,
-    /// The answer to the client if the decision is to commit.
+    /// The reply to the client if the transaction commits.
     pub answer: CommitReply,
 }
 
-/// Third step, on a participant's shard: applies the decision and unlocks. Does nothing if the
-/// prepare is over.
+/// Third step, on a participant: applies the decision and unlocks. A no-op if already finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finish {
     pub txn: TxnId,
-    /// The prepare that counts; `None`: any prepare of the attempt.
+    /// The prepare to finish; `None` matches any prepare of the attempt.
     pub prepare_id: Option<u64>,
     /// The branch to apply; `None`: nothing.
     pub branch: Option<Branch>,
-    /// The commit time, to which entry time rises. `None`: nothing is applied.
+    /// The commit time, to which entry time advances; `None` for an abort.
     pub time: Option<Timestamp>,
 }

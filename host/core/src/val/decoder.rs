@@ -1,14 +1,14 @@
-//! Decoding values; the form is in the header of `val.rs`.
+//! Value decoding; `val.rs` describes the format.
 //!
-//! Promises that hostile bytes end in an error, in bounded time and memory.
+//! Guarantees that malicious input is rejected in bounded time and memory.
 
 use bytes::Bytes;
 use snafu::{OptionExt, ensure};
 
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
 use crate::val::error::{
-    DeepSnafu, FORM, FormSnafu, LargeSnafu, MalformedSnafu, ManySnafu, ShortSnafu, TrailingSnafu,
-    ValError,
+    DeepSnafu, FORMAT, FormatSnafu, LargeSnafu, MalformedSnafu, ManySnafu, ShortSnafu,
+    TrailingSnafu, ValError,
 };
 use crate::val::value::Val;
 
@@ -16,8 +16,8 @@ use crate::val::value::Val;
 pub fn decode_vals(bytes: &Bytes) -> Result<Vec<Val>, ValError> {
     ensure!(bytes.len() <= VALS_BYTES_MAX, LargeSnafu { bytes: bytes.len() });
     let mut from = Decoder { bytes, at: 0, nodes: 0 };
-    let form = from.byte()?;
-    ensure!(form == FORM, FormSnafu { form });
+    let format = from.byte()?;
+    ensure!(format == FORMAT, FormatSnafu { format });
     let vals = from.many(0)?;
     let left = bytes.len() - from.at;
     ensure!(left == 0, TrailingSnafu { bytes: left });
@@ -49,7 +49,7 @@ impl Decoder<'_> {
         loop {
             let byte = self.byte()?;
             let part = u64::from(byte & 0x7f);
-            // The tenth byte has room for one bit; a last byte of zero would be a second spelling.
+            // The tenth byte holds only one bit, and a trailing zero byte would be non-canonical.
             ensure!(shift < 63 || part <= 1, MalformedSnafu);
             number |= part << shift;
             if byte & 0x80 == 0 {
@@ -85,7 +85,7 @@ impl Decoder<'_> {
         String::from_utf8(bytes.into()).ok().context(MalformedSnafu)
     }
 
-    /// Returns a count of items of at least one byte each. The bytes that are left bound it.
+    /// Reads an item count. Items take at least one byte, so the remaining input bounds it.
     fn count(&mut self) -> Result<usize, ValError> {
         let count: usize = self.unsigned()?;
         ensure!(count <= self.bytes.len() - self.at, ShortSnafu);

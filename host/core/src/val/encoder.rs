@@ -1,16 +1,16 @@
-//! Encoding values; the form is in the header of `val.rs`.
+//! Value encoding; `val.rs` describes the format.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use snafu::ensure;
 
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
-use crate::val::error::{DeepSnafu, FORM, LargeSnafu, ManySnafu, ValError};
+use crate::val::error::{DeepSnafu, FORMAT, LargeSnafu, ManySnafu, ValError};
 use crate::val::value::Val;
 
 /// Encodes values: the arguments of a call, or its result.
 pub fn encode_vals(vals: &[Val]) -> Result<Bytes, ValError> {
     let mut out = Encoder { out: BytesMut::with_capacity(64), nodes: 0 };
-    out.out.put_u8(FORM);
+    out.out.put_u8(FORMAT);
     out.many(vals.iter(), 0)?;
     let bytes = out.out.len();
     ensure!(bytes <= VALS_BYTES_MAX, LargeSnafu { bytes });

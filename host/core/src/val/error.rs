@@ -1,4 +1,4 @@
-//! [`ValError`]: the errors of encoding and decoding values, and the number of the form.
+//! [`ValError`]: value encoding and decoding errors, and the format version.
 
 use snafu::Snafu;
 
@@ -6,25 +6,25 @@ use crate::error_text::debug_is_text;
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
 
 /// The first byte of encoded values.
-pub(super) const FORM: u8 = 1;
+pub(super) const FORMAT: u8 = 1;
 
-/// The errors of decoding and encoding values.
+/// An error from encoding or decoding values.
 #[derive(Snafu, PartialEq, Eq)]
 #[snafu(visibility(pub(super)))]
 pub enum ValError {
-    /// The bytes end inside a value.
+    /// The input is truncated.
     #[snafu(display("values are cut short"))]
     Short,
     /// Bytes follow the last value.
     #[snafu(display("{bytes} bytes follow the last value"))]
     Trailing { bytes: usize },
-    /// Of a newer version of this form, or not of this form.
-    #[snafu(display("values have form {form}, this program reads {FORM}"))]
-    Form {
+    /// The format is unrecognized or too new.
+    #[snafu(display("values have format {format}, this binary reads {FORMAT}"))]
+    Format {
         /// The first byte.
-        form: u8,
+        format: u8,
     },
-    /// No such tag, a number too large for its type, a bad character.
+    /// An unknown tag, an out-of-range number or an invalid character.
     #[snafu(display("values are malformed"))]
     Malformed,
     /// Nested too deep.

@@ -1,8 +1,9 @@
 //! Rust values as values of the component model.
 //!
-//! Each type of WIT has one Rust type: integers, floats, `bool`, `char` and `string` have their
-//! namesakes, `list<T>` is a `Vec<T>`, and `option`, `result` and tuples (up to 12 parts) are Rust's own.
-//! Bytes are a `list<u8>`. Every such type is `Into<Val>`. Leaves out the way back (`aspen-client`).
+//! Each WIT type maps to one Rust type: integers, floats, `bool`, `char`, `string`, `option`,
+//! `result` and tuples (up to 12 elements) map to their Rust equivalents, and `list<T>` to
+//! `Vec<T>`. Bytes are a `list<u8>`. All implement `Into<Val>`. Out of scope: the reverse
+//! conversion (`aspen-client`).
 
 use bytes::Bytes;
 
@@ -10,10 +11,10 @@ use crate::val::value::Val;
 
 /// A Rust value that a function can take.
 pub trait IntoVal: Sized {
-    /// Converts to the value that travels.
+    /// Converts to a wire value.
     fn into_val(self) -> Val;
 
-    /// Converts a list. Bytes have a form of their own, so this is a method.
+    /// Converts a list. Overridable because byte lists have their own representation.
     fn list_into_val(list: Vec<Self>) -> Val {
         Val::List(list.into_iter().map(Self::into_val).collect())
     }
@@ -21,7 +22,7 @@ pub trait IntoVal: Sized {
 
 /// The content of `ok` or `err` of a `result`: a value, or nothing, which is `()`.
 pub trait IntoPayload {
-    /// Converts to the value that travels, if any.
+    /// Converts to a wire value, if there is a payload.
     fn into_payload(self) -> Option<Val>;
 }
 
@@ -103,7 +104,7 @@ impl<T: IntoPayload, E: IntoPayload> IntoVal for Result<T, E> {
     }
 }
 
-/// Tuples, as long as Rust's own traits support them.
+/// Tuples, up to the arity that the standard library's traits support.
 macro_rules! tuples {
     ($(($($part:ident $at:tt),+))*) => { $(
         impl<$($part: IntoVal),+> IntoVal for ($($part,)+) {

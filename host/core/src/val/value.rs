@@ -1,6 +1,6 @@
 //! [`Val`]: a value of the component model.
 //!
-//! Leaves out types: a value does not name its record type; see [`crate::function::Type`].
+//! Out of scope: types: a value does not name its record type; see [`crate::function::Type`].
 
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ pub enum Val {
     Char(char),
     /// `string`
     String(String),
-    /// `list<u8>`, in one piece
+    /// `list<u8>`, stored contiguously
     Bytes(Bytes),
     /// any other list
     List(Vec<Val>),

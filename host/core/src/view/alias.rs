@@ -1,8 +1,8 @@
 //! [`Alias`]: a name that points to a component.
 //!
-//! An alias remembers its former components, and may send a share of the calls to a second one, the
-//! canary. Promises that all keys with one tag get the same component. Leaves out how an alias changes
-//! (`apply/components.rs`).
+//! An alias remembers its previous components and may route a share of calls to a canary.
+//! Guarantees that all keys with the same tag use the same component. Out of scope: updating
+//! aliases (`apply/components.rs`).
 
 use serde::{Deserialize, Serialize};
 
@@ -14,11 +14,11 @@ use crate::placement::tag;
 /// A name that points to a component, with the components that it pointed to before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alias {
-    /// The last element is the present component. At least one, at most
+    /// The last element is the current component. At least one, at most
     /// [`crate::limits::ALIAS_HISTORY_MAX`].
     pub history: Vec<AliasTarget>,
-    /// A second component that gets the calls whose tag hashes below its share. The hash is seeded by the
-    /// name, so replicas agree and one tag always goes the same way. Pointing the name ends the canary.
+    /// A second component that receives calls whose tag hashes below its share. The hash is seeded
+    /// with the alias name, so routing is deterministic. Repointing the alias removes the canary.
     pub canary: Option<Canary>,
 }
 
@@ -27,7 +27,7 @@ pub struct Alias {
 pub struct Canary {
     /// The component, and the client that set the share.
     pub pointed: AliasTarget,
-    /// The share of a hundred tags of keys; above 100 as 100.
+    /// The percentage of key tags, capped at 100.
     pub percent: u8,
 }
 
@@ -37,32 +37,32 @@ pub struct AliasTarget {
     pub component: ComponentHash,
     /// Entry time.
     pub time: Timestamp,
-    /// The client that asked for it.
+    /// The client that requested it.
     pub caller: Caller,
-    /// The deployer and the keys that it could touch at that time; `None` for an administrator.
-    /// They are the key scope of the component unless the access list gives the name one.
+    /// The deployer and the keys that it could access at the time; `None` for an administrator.
+    /// This is the component's key scope unless the access list sets one for the alias.
     pub deployer: Option<Box<Tenant>>,
 }
 
 impl AliasTarget {
-    /// Returns the owner whose share the component counts for.
+    /// Returns the owner whose share the component counts against.
     pub fn owner(&self) -> Owner {
         self.deployer.as_ref().map_or(Owner::ADMIN, |deployer| deployer.owner)
     }
 }
 
 impl Alias {
-    /// Returns the present component.
+    /// Returns the current component.
     pub fn now(&self) -> &AliasTarget {
         self.history.last().expect("a name always points to something")
     }
 
-    /// Returns the component that a call with this key means. All keys with one tag get the same.
+    /// Resolves the component for a call with this key. The result depends only on the key's tag.
     pub fn of(&self, name: &Name, key: &Key) -> ComponentHash {
         self.target(name, key).component
     }
 
-    /// Returns the target that a call with this key means.
+    /// Resolves the target for a call with this key.
     pub fn target(&self, name: &Name, key: &Key) -> &AliasTarget {
         match &self.canary {
             Some(canary) if canary_place(name, key) < canary.percent => &canary.pointed,
@@ -70,12 +70,12 @@ impl Alias {
         }
     }
 
-    /// Returns the former targets, the present one, and that of the canary.
+    /// Returns the previous, current and canary targets.
     pub fn targets(&self) -> impl Iterator<Item = &AliasTarget> {
         self.history.iter().chain(self.canary.iter().map(|canary| &canary.pointed))
     }
 
-    /// Returns the components of [`Self::targets`]; some may come more than once.
+    /// Returns the components of [`Self::targets`], possibly with duplicates.
     pub fn components(&self) -> impl Iterator<Item = &ComponentHash> {
         self.targets().map(|target| &target.component)
     }
@@ -86,8 +86,8 @@ impl Alias {
     }
 }
 
-/// Returns the place of a key's tag among 100 for a canary of this name. The place differs from
-/// those for other names, and tells nothing of the shard.
+/// Maps a key's tag to one of 100 canary buckets for this alias. The bucket is independent of other
+/// aliases and of the shard.
 fn canary_place(name: &Name, key: &Key) -> u8 {
     let of_name = seahash::hash(name.as_str().as_bytes());
     // The other seeds are those of SeaHash's reference implementation.

@@ -1,6 +1,6 @@
-//! [`Components`]: the components and aliases of a shard at one revision, to read.
+//! [`Components`]: read access to a shard's components and aliases at one revision.
 //!
-//! A view that holds or finds the data implements this trait. A view that wraps another gives those of the other.
+//! Views that are data sources implement this trait. Wrappers delegate to the inner view.
 
 use std::sync::Arc;
 
@@ -22,6 +22,6 @@ pub trait Components {
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError>;
 
-    /// Returns all aliases, in order of names.
+    /// Returns all aliases, ordered by name.
     fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError>;
 }

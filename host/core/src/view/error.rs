@@ -1,11 +1,10 @@
-//! [`HostError`]: a failure of this machine.
+//! [`HostError`]: a failure local to this machine.
 //!
-//! The replica stops at such a failure: a replica that goes on would give another answer than the other
-//! replicas gave.
+//! Such a failure stops the replica, which would otherwise diverge from its peers.
 
 use snafu::Snafu;
 
-/// A failure of this machine: a disk, a damaged file, a bug of ours. Never the fault of a guest.
+/// A local failure, such as a disk error, a corrupt file or a host bug. Never caused by a guest.
 #[derive(Debug, Snafu)]
 #[snafu(display("{what} failed"))]
 pub struct HostError {

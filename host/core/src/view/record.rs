@@ -1,11 +1,11 @@
-//! [`Record`]: a value with the history of its key in three numbers, and the rule that sets them.
+//! [`Record`]: a value with its version and revisions, and the rule that assigns them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{LeaseId, Revision, Version};
 use crate::key::Value;
 
-/// A value with its history in three numbers.
+/// A value with its version, create revision and mod revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub value: Value,
@@ -20,11 +20,11 @@ pub struct Record {
 }
 
 impl Record {
-    /// Makes the record that a write of `value` at `revision` leaves over `before`: the version is one
-    /// higher, and the create revision stays. A write of an absent key creates it at version 1.
+    /// Returns the record that results from writing `value` over `before` at `revision`. The
+    /// version is incremented and the create revision is preserved. A new key starts at version 1.
     ///
-    /// The one place that sets versions and revisions: `apply` writes this record, and a function sees
-    /// it over its own writes.
+    /// This is the only place that assigns versions and revisions: `apply` stores this record, and
+    /// a function sees it when reading its own writes.
     pub fn written(
         before: Option<&Record>,
         value: Value,

@@ -1,4 +1,4 @@
-//! Changes of the access list, and the permissions and the reach that it gives.
+//! Access list changes and the resulting permissions and key scopes.
 
 use aspen_core::access::{AccessChange, AccessError, AccessList};
 use aspen_core::ids::Timestamp;
@@ -37,7 +37,7 @@ fn list_begins_with_those_who_could_do_everything_and_keeps_an_administrator() {
     assert_eq!(change(role("admin", &["read"]), 1), Err(AccessError::Own));
     assert_eq!(change(AccessChange::RemovePrincipal { principal: name("founder") }, 2), Ok(true));
     assert_eq!(change(AccessChange::RemovePrincipal { principal: name("founder") }, 2), Ok(false));
-    // A node is no principal: it may remove the last administrator.
+    // A node is not a principal, so it may remove the last administrator.
     assert_eq!(change(AccessChange::RemovePrincipal { principal: name("founder-2") }, 9), Ok(true));
     assert_eq!(list.events.len(), 4);
     assert_eq!(list.events[1].what, format!("principal till-1, roles till, key {}", caller(3)));
@@ -65,7 +65,7 @@ fn change_of_the_list_is_whole_or_refused() {
         "principal nobody",
     );
     let (names, keys) = (r"A\x00".parse().unwrap(), vec![Pattern::all()]);
-    refused(AccessChange::SetReach { names, keys }, "must start with a-z");
+    refused(AccessChange::SetKeyScope { names, keys }, "must start with a-z");
     let many: Vec<String> = (0..65).map(|number| format!("read:{number}")).collect();
     refused(
         role("wide", &many.iter().map(String::as_str).collect::<Vec<_>>()),
@@ -90,7 +90,7 @@ fn principal_has_the_permissions_of_its_roles_until_its_time_is_over() {
         budget: Some(Some(7)),
     };
     list.change(&add, caller(1), now).unwrap();
-    // A change of nothing keeps everything.
+    // A no-op change leaves the list untouched.
     assert_eq!(list.change(&set("p", 2, &[]), caller(1), now.after(9)), Ok(false));
     let held = &list.principals[&name("p")];
     assert_eq!(held.roles, [name("a"), name("b")]);
@@ -116,21 +116,22 @@ fn principal_has_the_permissions_of_its_roles_until_its_time_is_over() {
 }
 
 #[test]
-fn reach_of_a_name_is_that_of_all_its_patterns() {
+fn key_scope_of_a_name_is_that_of_all_its_patterns() {
     let mut list = AccessList::founded([caller(1)]);
     let patterns =
         |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<Pattern>>();
     let mut set = |names: &str, keys: &[&str]| {
-        let change = AccessChange::SetReach { names: names.parse().unwrap(), keys: patterns(keys) };
+        let change =
+            AccessChange::SetKeyScope { names: names.parse().unwrap(), keys: patterns(keys) };
         assert_eq!(list.change(&change, caller(1), Timestamp::new(1)), Ok(true));
         list.clone()
     };
-    assert_eq!(set("shop*", &["catalog/*"]).reach(&name("bank")), None);
+    assert_eq!(set("shop*", &["catalog/*"]).key_scope(&name("bank")), None);
     let both = set("shop", &["shop/*"]);
-    assert_eq!(both.reach(&name("shop")), Some(patterns(&["shop/*", "catalog/*"])));
-    assert_eq!(both.reach(&name("shop-2")), Some(patterns(&["catalog/*"])));
+    assert_eq!(both.key_scope(&name("shop")), Some(patterns(&["shop/*", "catalog/*"])));
+    assert_eq!(both.key_scope(&name("shop-2")), Some(patterns(&["catalog/*"])));
     set("shop", &[]);
-    assert_eq!(set("shop*", &[]).reach(&name("shop")), None);
+    assert_eq!(set("shop*", &[]).key_scope(&name("shop")), None);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Permissions: each kind of request with exactly the permissions that it needs, patterns, and changes of the access list.
+//! Permissions: each kind of request with exactly the permissions that it needs, patterns, and
+//! changes of the access list.
 
 #![allow(
     clippy::unwrap_used,
@@ -203,15 +204,15 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Scan(scan), vec!["read:p/*", "read:r"]),
         (Request::OpenView { shard, range: range.clone() }, vec!["read:p/*"]),
         (Request::CloseView { view: ViewId::new(3) }, vec![]),
-        (Request::Across { shard, request, transact: transact() }, OF_TRANSACT.to_vec()),
+        (Request::CrossShard { shard, request, transact: transact() }, OF_TRANSACT.to_vec()),
         (
-            Request::CallAcross { shard, request, call: call("shop", vec![]) },
+            Request::CrossShardCall { shard, request, call: call("shop", vec![]) },
             vec!["call:shop:sell"],
         ),
         (Request::Query(Query { dry_run: false, ..query.clone() }), vec!["query:shop:sell"]),
         (Request::Query(query.clone()), vec!["dry-run:shop:sell"]),
         (
-            Request::QueryPast { query: Query { dry_run: false, ..query }, at },
+            Request::QueryHistorical { query: Query { dry_run: false, ..query }, at },
             vec!["dry-run:shop:sell"],
         ),
         (Request::Components, vec![]),
@@ -230,14 +231,14 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Verified { shard, index: LogIndex::new(0) }, vec!["admin"]),
         (Request::Changes(changes), vec!["read:p/*"]),
         (Request::ChangeLog { shard }, vec!["observe"]),
-        (Request::OpenPast { shard, range: range.clone(), at }, vec!["read:p/*"]),
+        (Request::OpenHistorical { shard, range: range.clone(), at }, vec!["read:p/*"]),
         (Request::Passed { shard, range, time: Timestamp::new(1) }, vec!["read:p/*"]),
-        (Request::Rehearse { shard, revision, component: hash() }, vec!["read"]),
+        (Request::ReplayCall { shard, revision, component: hash() }, vec!["read"]),
         (Request::ChangeAccess(removal), vec!["admin"]),
     ]
 }
 
-/// The position of a request's kind: a new kind is the last one, and must be in the table.
+/// The index of a request's variant. New variants are appended and must be added to the table.
 fn kind(request: &Request) -> u8 {
     aspen_core::codec::encode(request)[1]
 }
@@ -267,7 +268,7 @@ fn each_request_needs_its_permissions_and_no_other() {
             assert_eq!(authorize(&grant(&all), &request), Ok(()), "{all:?} {request:?}");
         }
     }
-    // Without its fields a kind that exists ends too early; any other number is no kind.
+    // A valid variant without its fields decodes as truncated; any other index is unknown.
     let exists = |kind: &u8| {
         postcard::from_bytes::<Request>(&[*kind]) != Err(postcard::Error::SerdeDeCustom)
     };
@@ -305,11 +306,11 @@ fn permission_is_read_as_it_is_printed() {
         assert!(error.contains(want), "{text}: {error}");
     };
     refused("join:n4", "64 hexadecimal digits");
-    refused("admin:x", "is no permission");
+    refused("admin:x", "is not a permission");
     refused("eat", "read:orders/*");
     refused("read:", "a pattern is empty");
     refused("read:a*b", "a * stands at the end alone");
-    refused(r"read:\q", "is no escape");
+    refused(r"read:\q", "is not an escape");
     refused(&format!("read:{}*", "k".repeat(1025)), "1025 bytes, limit is 1024");
     refused(&format!("call:sha256:{}", hash()), "must start with a-z");
     refused("call:a:b:c", "must start with a-z");
@@ -322,7 +323,7 @@ fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    /// The keys are all strings of a few bytes, among them those next to the bytes of the range.
+    /// The keys are all short strings over a few bytes, including those next to the range's.
     #[test]
     fn pattern_around_a_range_has_its_keys_and_is_the_narrowest(start in any_bytes(), end in any_bytes(), has_end in any::<bool>()) {
         let end = has_end.then(|| end.into());
@@ -339,12 +340,13 @@ proptest! {
         let has = |pattern: &Pattern, key: &[u8]| pattern.includes(&Pattern::of_key(&Key::new(key.to_vec()).unwrap()));
         let around = Pattern::around(&range);
         prop_assert!(keys.iter().all(|key| has(&around, key)), "{around} {range:?}");
-        // No longer beginning has them all.
+        // No longer prefix covers all of them.
         for bytes in 0..=range.start.len() {
             let text = format!("{}*", aspen_core::key::escape(&range.start[..bytes]));
             let wider: Pattern = text.parse().unwrap();
             let has_all = keys.iter().all(|key| has(&wider, key));
-            prop_assert!(!has_all || wider.includes(&around), "{wider} has all of {range:?}, around is {around}");
+            prop_assert!(!has_all || wider.includes(&around), "{wider} has all of {range:?}, \
+                around is {around}");
         }
     }
 }

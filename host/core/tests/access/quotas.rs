@@ -79,7 +79,7 @@ fn quota_counts_old_keys_in_steps_while_they_change() {
         fits(shard, &[set("z1", "")]) && !fits(shard, &[set("z2", "")]),
         "no wait for the other"
     );
-    // Before the cursor, at the cursor, behind the cursor.
+    // Before, at and after the cursor.
     assert!(fits(shard, &[delete("a4095"), delete("a4096"), set("a8999", "1"), set("a9", "")]));
     for _ in 0..2 {
         assert_eq!(shard.model.resident().next_due(), Some(Timestamp::default()));
@@ -90,7 +90,7 @@ fn quota_counts_old_keys_in_steps_while_they_change() {
 }
 
 #[test]
-fn quota_keeps_room_for_a_prepare_until_its_end() {
+fn quota_keeps_space_for_a_prepare_until_its_end() {
     let txn = |nonce| TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
     let prepare = |shard: &mut Shard, nonce, key| {
         let otherwise = Some(vec![set(key, "").into(), set(&format!("b{nonce}"), "").into()]);

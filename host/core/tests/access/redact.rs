@@ -1,4 +1,4 @@
-//! The filter for responses: a client sees no key and no log line beyond its permissions.
+//! Response redaction: a client sees only the keys and log lines that its permissions allow.
 
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::encode;
@@ -26,7 +26,7 @@ fn naming(text: &str) -> Vec<Response> {
     let (keys, fuel, revision) = (|| text.parse().unwrap(), Fuel::new(1), Revision::new(1));
     let faults = [
         GuestFault::WrongShard { key: key(text), shard: SHARD },
-        GuestFault::OutOfReach { keys: keys() },
+        GuestFault::OutOfScope { keys: keys() },
         GuestFault::RangeSpansShards { keys: keys() },
         GuestFault::OtherTag { keys: keys() },
     ];
@@ -71,7 +71,7 @@ fn host_names_only_keys_that_the_client_may_touch() {
 
 #[test]
 fn deployer_sees_the_faults_and_the_log_of_its_function() {
-    let fault = GuestFault::OutOfReach { keys: "secret".parse().unwrap() };
+    let fault = GuestFault::OutOfScope { keys: "secret".parse().unwrap() };
     let run = DryRun { log: vec!["secret".into()], ..DryRun::default() };
     let outcome = Outcome::Faulted { fault, fuel: Fuel::new(1) };
     let reply = Response::Query(QueryReply { outcome, dry_run: Some(run) });

@@ -23,7 +23,7 @@ fn owner(principal: &str) -> Owner {
     Owner::of(&name(principal))
 }
 
-/// Lets the next entries come from a principal; "admin" is an administrator.
+/// Sets the principal for subsequent entries; "admin" is an administrator.
 fn act<'a>(shard: &'a mut Shard, principal: &str) -> &'a mut Shard {
     shard.tenant = (principal != "admin").then(|| owner(principal).into());
     shard
@@ -200,7 +200,7 @@ fn function_touches_only_the_keys_of_its_deployer() {
     };
     let is_refused = |shard: &mut Shard, call| {
         let outcome = act(shard, "admin").run(Command::Call(call));
-        matches!(outcome, Outcome::Faulted { fault: GuestFault::OutOfReach { .. }, .. })
+        matches!(outcome, Outcome::Faulted { fault: GuestFault::OutOfScope { .. }, .. })
     };
     deploy(shard, &["log"], &["log"]);
     assert!(!is_refused(shard, call_by_name("mine")));

@@ -44,11 +44,11 @@ fn access_is_pinned() {
     check(change(set), &format!("012002017001{key}0101720101ac02010107"));
     check(change(AccessChange::RemovePrincipal { principal: name("p") }), "0120030170");
     let patterns = || vec!["a*".parse().unwrap()];
-    let reach = AccessChange::SetReach { names: "n".parse().unwrap(), keys: patterns() };
-    check(change(reach), "012004016e0102612a");
-    check(GuestFault::OutOfReach { keys: "a*".parse().unwrap() }, "010c02612a");
+    let key_scope = AccessChange::SetKeyScope { names: "n".parse().unwrap(), keys: patterns() };
+    check(change(key_scope), "012004016e0102612a");
+    check(GuestFault::OutOfScope { keys: "a*".parse().unwrap() }, "010c02612a");
     let mut list = AccessList::founded([by]);
-    list.reaches.insert("n".parse().unwrap(), patterns());
+    list.key_scopes.insert("n".parse().unwrap(), patterns());
     list.events.push(AccessEvent { time: Timestamp::new(300), by: "b".into(), what: "w".into() });
     let list = Box::new(list);
     check(
@@ -106,7 +106,7 @@ fn quotas_signatures_and_audit_are_pinned() {
     check(Request::AddSignature { name: name(), signature }, &format!("0124016e{key}{key}0173"));
     assert_eq!(Signature::message(&name(), component), format!("aspen component 1 n {key}"));
     check(ErrorReply::Unsigned { name: name(), publishers: vec![name()] }, "010f016e01016e");
-    check(Request::Audit { kind: AuditKind::Stranger, after: 300 }, "012502ac02");
+    check(Request::Audit { kind: AuditKind::Unauthenticated, after: 300 }, "012502ac02");
     let (time, node, from) = (Timestamp::new(300), NodeId::new(2), Some("f".into()));
     let event = AuditEvent { time, node, by: "b".into(), from, what: "w".into(), count: 3 };
     check(Response::Audit(vec![(9, event)]), "01210109ac02020162010166017703");

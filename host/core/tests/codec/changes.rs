@@ -1,4 +1,4 @@
-//! Golden vectors of the change log: change sets, requests, and what answers them.
+//! Golden vectors for the change log: change sets, requests and responses.
 
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::function::Call;
@@ -8,7 +8,7 @@ use aspen_core::ids::{
 use aspen_core::key::{KeyRange, Value};
 use aspen_core::protocol::{
     At, ChangesFrom, ChangesPage, ChangesRequest, Command, Consistency, ErrorReply, Outcome, Query,
-    QueryReply, Rehearsal, Request, Response, Timed,
+    QueryReply, ReplayedCall, Request, Response, Timed,
 };
 use aspen_core::state::{ChangeLogStatus, Retention};
 
@@ -38,7 +38,7 @@ fn changes_are_pinned() {
     check(Request::Changes(request), "0117020001610101620100ac020700");
     let range = KeyRange { start: "a".into(), end: Some("b".into()) };
     let at = At::Revision(Revision::new(300));
-    check(Request::OpenPast { shard, range, at }, "011902016101016200ac02");
+    check(Request::OpenHistorical { shard, range, at }, "011902016101016200ac02");
     check(At::Time(Timestamp::new(300)), "0101ac02");
     let range = KeyRange { start: "a".into(), end: None };
     check(Request::Passed { shard, range, time: Timestamp::new(300) }, "011b02016100ac02");
@@ -63,13 +63,13 @@ fn calls_in_the_past_are_pinned() {
     };
     let query = Query { shard, call, consistency: Consistency::Linearizable, dry_run: true };
     check(
-        Request::QueryPast { query, at: At::Revision(revision) },
+        Request::QueryHistorical { query, at: At::Revision(revision) },
         &format!("011a02016b01{hash}0166016100000000000100ac02"),
     );
-    check(Request::Rehearse { shard, revision, component }, &format!("011e02ac02{hash}"));
+    check(Request::ReplayCall { shard, revision, component }, &format!("011e02ac02{hash}"));
     let reply = |outcome| QueryReply { outcome, dry_run: None };
-    let rehearsal = Rehearsal { was: reply(Outcome::Ticked), now: reply(Outcome::Retained) };
-    check(Response::Rehearsed(Box::new(rehearsal)), "011a10001200");
+    let replayed = ReplayedCall { was: reply(Outcome::Ticked), now: reply(Outcome::Retained) };
+    check(Response::ReplayedCall(Box::new(replayed)), "011a10001200");
     check(Response::Passed { revision }, "0117ac02");
 }
 
@@ -139,7 +139,7 @@ fn causes_of_changes_are_pinned() {
             "0102016e07070707070707070707070707070707070707070707070707070707070707070166",
         ),
         (Cause::Expiry, "0103"),
-        (Cause::Across { txn: txn() }, "0104ac020209"),
+        (Cause::CrossShard { txn: txn() }, "0104ac020209"),
         (
             Cause::CallWithArguments {
                 caller: Caller::LOCAL,

@@ -1,5 +1,5 @@
-//! Golden vectors: the bytes of entries, outcomes and messages. Stored logs and running clusters
-//! hold these; a failing one means that an older program cannot be read any more.
+//! Golden vectors for entries, outcomes and messages. Stored logs and running clusters depend on
+//! these encodings; a failure means that data from an older binary is no longer readable.
 
 #![allow(
     clippy::unwrap_used,
@@ -42,7 +42,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Checks the bytes of a message, and that they are read back.
+/// Checks a message's encoding and that it round-trips.
 fn check<T>(message: T, want: &str)
 where
     T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug,
@@ -108,11 +108,11 @@ fn transaction() -> Transact {
 }
 
 fn commands() -> [Command; 25] {
-    let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = Bytes::from_static(&[1, 0]);
     let call = Call::new(key("c"), component, "f".into(), args);
-    let upload = Upload { name: name(), bytes: Bytes::from_static(b"w") };
+    let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"w") };
+    let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
     [
         Command::OpenSession,
         Command::Transact(transaction()),
@@ -216,7 +216,8 @@ fn commit() -> Decision {
 
 #[test]
 fn entries_are_pinned() {
-    // form 1, stamp 300, seed 5, caller, no tenant, session 1, sequence 2, acknowledged 1, then the command
+    // format 1, stamp 300, seed 5, caller, no tenant, session 1, sequence 2, acknowledged 1, then
+    // the command
     let start = format!("01ac0205{}0001010201", "00".repeat(32));
     let tails = [
         "00",
@@ -458,7 +459,7 @@ fn broken_messages_are_errors() {
     let newer = [&[2], &whole[1..]].concat();
     assert_eq!(
         decode::<Entry>(&newer).unwrap_err().to_string(),
-        "message has form 2, this program reads 1"
+        "message has format 2, this binary reads 1"
     );
 }
 
@@ -476,10 +477,10 @@ fn key_over_its_limit_cannot_be_smuggled_in() {
 }
 
 proptest! {
-    /// For any bytes decoding ends in a message or an error, and a message encodes again.
+    /// Arbitrary input decodes to an error or to a message that can be re-encoded.
     #[test]
     fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        // After the byte of the form, which is all of an empty message.
+        // Prepend the format byte, which is the entire encoding of an empty message.
         let bytes = [&encode(&())[..], &bytes].concat();
         if let Ok(request) = decode::<Request>(&bytes) {
             prop_assert_eq!(decode::<Request>(&encode(&request)).unwrap(), request);

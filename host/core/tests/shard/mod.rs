@@ -23,13 +23,13 @@ use aspen_core::val::encode_vals;
 use aspen_core::view::{HostError, Record, View};
 use bytes::Bytes;
 
-/// Stands for the component of [`Native`].
+/// Placeholder component bytes for [`Native`].
 const NATIVE: &[u8] = b"native";
 
 /// The newest profile that [`Native`] knows.
 pub const NEWEST_PROFILE: ProfileId = ProfileId::new(ProfileId::FIRST.get() + 1);
 
-/// Functions as native code: `append` appends its input's bytes, the others end as they are named.
+/// Native test functions: `append` appends its input, and the others behave as their names imply.
 pub struct Native;
 
 impl Functions for Native {
@@ -122,7 +122,7 @@ impl Shard {
         Ok(decode(&applied.outcome).unwrap())
     }
 
-    /// Returns all keys; none if there are so many that a copy for each entry takes long.
+    /// Returns all records, or `None` if there are too many to copy for each entry.
     fn records(&self) -> Option<BTreeMap<Bytes, Record>> {
         let mut records = BTreeMap::new();
         let mut visit = |key: &[u8], record| {
@@ -134,27 +134,32 @@ impl Shard {
         Some(records)
     }
 
-    /// Checks that the change sets of an entry lead from the records before the entry to those after it.
+    /// Checks that an entry's change sets transform the old records into the new ones.
     fn check_changes(&self, before: (Revision, Option<BTreeMap<Bytes, Record>>)) {
-        let (mut told, Some(mut records)) = before else { return };
+        let (mut reported, Some(mut records)) = before else { return };
         let (log, Some(after)) = (&self.model.resident().change_log, self.records()) else {
             return;
         };
-        if !log.is_on() || log.horizon() > told {
+        if !log.is_on() || log.horizon() > reported {
             return;
         }
-        for set in self.model.changes(told) {
-            assert_eq!(set.revision, told.next(), "each revision has a change set");
-            told = set.revision;
+        for set in self.model.changes(reported) {
+            assert_eq!(set.revision, reported.next(), "each revision has a change set");
+            reported = set.revision;
             for Change { key, before, after } in &set.changes {
                 let had = records.remove(key.as_bytes());
-                assert_eq!(*before, had.as_ref().map(Image::from), "{key} before r{}", told.get());
+                assert_eq!(
+                    *before,
+                    had.as_ref().map(Image::from),
+                    "{key} before r{}",
+                    reported.get()
+                );
                 let Some(mut after) = after.clone() else { continue };
                 after.value = after.value.or(had.map(|had| had.value));
                 records.insert(Bytes::copy_from_slice(key.as_bytes()), after.record().unwrap());
             }
         }
-        assert_eq!((told, records), (self.model.header().revision, after));
+        assert_eq!((reported, records), (self.model.header().revision, after));
     }
 
     pub fn next(&mut self) -> Option<RequestId> {

@@ -1,6 +1,6 @@
 //! [`Arguments`]: the arguments of a call, checked against the type of the function.
 //!
-//! Promises that arguments of another type never reach the guest: the call is refused before.
+//! Guarantees that mistyped arguments are rejected before they reach the guest.
 
 use aspen_core::val::{Val, decode_vals};
 use bytes::Bytes;
@@ -12,13 +12,13 @@ use crate::compile::compiler::Function;
 
 /// Arguments in the form that the function takes.
 pub(crate) enum Arguments {
-    /// The one argument of a function that takes bytes in one piece.
+    /// The single argument of a function that takes raw bytes.
     Raw(Bytes),
-    /// The arguments, and the fuel of making them in the guest.
+    /// The arguments and the fuel cost of lowering them into the guest.
     Typed(Vec<GuestVal>, u64),
 }
 
-/// Returns encoded arguments in the form that the function takes; `None` if they are not of its type.
+/// Decodes the arguments for a function; returns `None` on a type mismatch.
 pub(crate) fn arguments(function: &Function, args: &Bytes) -> Option<Arguments> {
     let vals = decode_vals(args).ok()?;
     let params = &function.signature.params;

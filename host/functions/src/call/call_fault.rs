@@ -1,8 +1,8 @@
-//! The cause of an error that ends a call: the guest, or this machine.
+//! Attributes a call's error to either the guest or the host.
 //!
-//! Promises that a fault of the guest is found alike by every replica, and that an error of unknown
-//! cause before the instance exists counts as a failure of this machine. [`cause()`] tells people more than
-//! the fault does; its words are in no outcome, for they are partly wasmtime's.
+//! Guarantees that every replica classifies a guest fault identically, and that an unknown error
+//! before instantiation counts as a host failure. [`cause()`] adds human-readable detail, which is
+//! excluded from outcomes because part of it comes from wasmtime.
 
 use std::fmt::{self, Display, Write};
 
@@ -13,26 +13,26 @@ use wasmtime::{Trap, WasmBacktrace};
 use crate::host::call_stop::CallStop;
 use crate::instrument::labels::{function_name, slots_exceeded};
 
-/// The beginning of wasmtime's text for a result that is too large. The text has no type.
+/// The prefix of wasmtime's message for an oversized result. The error has no distinct type.
 const TOO_MUCH_DATA: &str = "too much data is being copied";
 
-/// Enough for the text that has an address.
+/// Long enough for a message that contains an address.
 const BEGINNING_BYTES: usize = 80;
 
-/// Functions that a cause names: the innermost is often a helper such as `memcpy`.
+/// The number of stack frames to report; the innermost is often a helper such as `memcpy`.
 const FUNCTIONS_NAMED_MAX: usize = 3;
 
-/// The progress of a call when an error ended it.
+/// The state of a call when it failed.
 pub(super) struct CallState {
-    /// The instance existed: an error without a type is then the guest's doing.
+    /// The instance was created, so an untyped error is attributed to the guest.
     pub is_started: bool,
-    /// The guest was refused memory before. If it then gives up, this is the reason.
+    /// The guest was denied memory, which is then blamed for any subsequent abort.
     pub is_refused_memory: bool,
     /// The guest's last log line states why it gave up.
     pub has_logged_cause: bool,
 }
 
-/// Returns the guest's fault behind an error, or the failure of this machine.
+/// Classifies an error as a guest fault or a host failure.
 pub(super) fn call_fault(
     error: wasmtime::Error,
     state: &CallState,
@@ -52,12 +52,12 @@ pub(super) fn call_fault(
     if !state.is_started {
         return Err(HostError::new("making an instance", error.into_boxed_dyn_error()));
     }
-    // Errors that wasmtime finds while it takes values out of a guest have no type of their own.
+    // Wasmtime has no distinct type for errors raised while lifting values from a guest.
     let is_too_large = error.root_cause().to_string().starts_with(TOO_MUCH_DATA);
     Ok(if is_too_large { GuestFault::ResultTooLarge } else { GuestFault::BadInterface })
 }
 
-/// Returns the cause of a guest's fault in words, where the fault alone does not tell it.
+/// Describes the cause of a guest fault that is not self-explanatory.
 pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String> {
     match error.downcast_ref::<CallStop>() {
         Some(CallStop::Guest(GuestFault::OutOfFuel)) => return running_functions(error),
@@ -90,8 +90,8 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
     }
 }
 
-/// Names the innermost functions on the stack. At the end of the fuel this is one sample of a
-/// profile: a function is on the stack with a probability equal to its share of the fuel.
+/// Lists the innermost functions on the stack. When fuel runs out, this acts as a profiler sample:
+/// a function appears with probability equal to its share of the fuel.
 fn running_functions(error: &wasmtime::Error) -> Option<String> {
     let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
     let mut names: Vec<_> = frames.filter_map(|at| function_name(at.func_name()?)).collect();
@@ -100,8 +100,8 @@ fn running_functions(error: &wasmtime::Error) -> Option<String> {
     (!names.is_empty()).then(|| format!("{FUEL_CAUSE}{}", names.join(", called by ")))
 }
 
-/// Returns true if the guest used an address that is negative as a signed number. Wasmtime gives the address
-/// as text alone, and only where the processor checks it.
+/// Returns true if the faulting address is negative as a signed number. Wasmtime reports the
+/// address only in the message, and only for hardware bounds checks.
 fn is_below_zero(error: &wasmtime::Error) -> bool {
     let address = |text: String| {
         let hex = text.strip_prefix("memory fault at wasm address 0x")?.split(' ').next()?;
@@ -111,7 +111,7 @@ fn is_below_zero(error: &wasmtime::Error) -> bool {
     addresses.any(|address| address > i32::MAX as u64)
 }
 
-/// Returns the first bytes of a text, and makes no more of it: a backtrace may have thousands of lines.
+/// Formats only the first few bytes, because a backtrace may have thousands of lines.
 fn beginning(of: &dyn Display) -> String {
     struct Beginning(String);
     impl Write for Beginning {
@@ -121,12 +121,12 @@ fn beginning(of: &dyn Display) -> String {
         }
     }
     let mut beginning = Beginning(String::new());
-    // The error is its own.
+    // The writer fails deliberately once it is full.
     let _ = write!(beginning, "{of}");
     beginning.0
 }
 
-/// Returns a trap as an outcome; `None` if the trap is a failure of this machine.
+/// Converts a trap to a guest fault; returns `None` for a host failure.
 fn guest_fault(trap: Trap) -> Option<GuestFault> {
     Some(match trap {
         Trap::OutOfFuel => GuestFault::OutOfFuel,
@@ -145,7 +145,7 @@ fn guest_fault(trap: Trap) -> Option<GuestFault> {
         | Trap::ListOutOfBounds
         | Trap::InvalidDiscriminant
         | Trap::UnalignedPointer => GuestFault::BadInterface,
-        // The guest counts its depth. Native stack must never end first.
+        // The guest tracks its own depth, so the native stack must never overflow first.
         Trap::StackOverflow | Trap::Interrupt => return None,
         _ => GuestFault::Trap,
     })

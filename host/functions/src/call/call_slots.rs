@@ -1,7 +1,7 @@
-//! [`CallSlots`]: how many calls of a class run at once in this process.
+//! [`CallSlots`]: limits the concurrent calls per component class in this process.
 //!
-//! Promises that no more calls run than the pool of instances has slots for. More calls wait, in no
-//! fixed order; a call that waits holds nothing that another call needs.
+//! Guarantees that running calls never exceed the instance pool's capacity. Additional calls wait
+//! in no particular order and hold no resources that other calls need.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
@@ -11,7 +11,7 @@ use crate::profile::class::Class;
 pub(crate) struct CallSlots {
     count: usize,
     taken: Mutex<usize>,
-    /// Tells that a slot is free again.
+    /// Signaled when a slot is released.
     freed: Condvar,
 }
 

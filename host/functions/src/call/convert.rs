@@ -1,7 +1,7 @@
-//! Converts values between the form of the log and that of wasmtime.
+//! Converts values between the log's representation and wasmtime's.
 //!
-//! Promises that a value of another type than the function's is refused, and that the NaN of a float is
-//! always the same one. Leaves out values of types that the upload check refuses.
+//! Guarantees that mistyped values are rejected and that NaNs are canonicalized. Out of scope:
+//! types that the upload check rejects.
 
 use aspen_core::function::Type;
 use aspen_core::val::Val;
@@ -11,7 +11,7 @@ use wasmtime::component::Val as GuestVal;
 const NAN_32: u32 = 0x7fc0_0000;
 const NAN_64: u64 = 0x7ff8_0000_0000_0000;
 
-/// Returns the value as the guest gets it; `None` if it is not of the type.
+/// Converts a value for the guest; returns `None` on a type mismatch.
 pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
     let boxed = |val: &Val, ty: &Type| lower(val, ty).map(Box::new);
     Some(match (val, ty) {
@@ -62,7 +62,7 @@ pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
             GuestVal::Result(Err(maybe(val, ty.as_deref())?))
         }
         (Val::Flags(set), Type::Flags(flags)) => {
-            // In declared order and once each: one value has one form.
+            // Require declaration order without duplicates, so that the encoding is canonical.
             let mut rest = flags.iter();
             let is_good = set.iter().all(|flag| rest.any(|declared| declared == flag));
             is_good.then(|| GuestVal::Flags(set.clone()))?
@@ -71,7 +71,7 @@ pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
     })
 }
 
-/// Returns a payload, which exists exactly if its type does.
+/// Converts a payload, which must be present if and only if its type is.
 fn maybe(val: &Option<Box<Val>>, ty: Option<&Type>) -> Option<Option<Box<GuestVal>>> {
     match (val, ty) {
         (None, None) => Some(None),
@@ -80,7 +80,7 @@ fn maybe(val: &Option<Box<Val>>, ty: Option<&Type>) -> Option<Option<Box<GuestVa
     }
 }
 
-/// Returns the value as the log holds it; `None` if it is of no type that functions may have.
+/// Converts a value for the log; returns `None` for an unsupported type.
 pub(super) fn lift(val: GuestVal, ty: &Type) -> Option<Val> {
     let boxed = |val: Option<Box<GuestVal>>, ty: Option<&Type>| match (val, ty) {
         (None, None) => Some(None),

@@ -1,13 +1,13 @@
-//! The price of a value that crosses the border of the guest part by part.
+//! The fuel cost of passing a structured value across the guest boundary.
 //!
-//! Arguments and results pay it, besides the price of their bytes. Bytes in one piece
-//! (`func(list<u8>) -> result<list<u8>, string>`) do not.
+//! Arguments and results incur it in addition to the per-byte cost. Raw bytes
+//! (`func(list<u8>) -> result<list<u8>, string>`) are exempt.
 
 use aspen_core::val::Val;
 
 use crate::profile::prices::{SLOW_BYTE_FUEL, VALUE_FUEL};
 
-/// Returns the fuel of making a value with all its parts.
+/// Returns the fuel cost of constructing a value and all its elements.
 pub(super) fn value_fuel(val: &Val) -> u64 {
     let inside = match val {
         Val::Bytes(bytes) => SLOW_BYTE_FUEL * bytes.len() as u64,

@@ -1,8 +1,7 @@
-//! The numbers of a component: modules, functions, memories, bytes of code, from its sections alone.
+//! Counts a component's modules, functions, memories and code bytes from its sections.
 //!
-//! Promises to read every section once and to compile nothing. A component inside the component may
-//! import and export, which is how a toolchain names the types of the outer component's exports. It
-//! holds nothing that runs.
+//! Reads each section once and compiles nothing. A nested component may have imports and exports,
+//! which toolchains use to name the outer component's exported types, but no executable code.
 
 use snafu::{OptionExt, ResultExt};
 use wasmparser::{
@@ -20,18 +19,18 @@ use crate::profile::prices::{
     DATA_BYTES_PER_FUEL, ELEMENT_FUEL, LARGE_INSTANCE_FUEL, SEGMENT_FUEL,
 };
 
-/// The numbers of a component.
+/// A component's resource counts.
 #[derive(Default)]
 pub(super) struct Counts<'a> {
     pub modules: Vec<&'a [u8]>,
-    /// Names of the imports that are more than types.
+    /// Names of the non-type imports.
     pub imports: Vec<String>,
     /// Names of the exports.
     pub exports: Vec<String>,
     pub origins: Origins,
     /// The module of each core instance.
     pub instances: Vec<u32>,
-    /// The modules and components that the parser has entered and not left: true for a component.
+    /// The parser's nesting stack: true for a component, false for a module.
     inside: Vec<bool>,
     nested: usize,
     canonicals: u64,
@@ -44,7 +43,7 @@ pub(super) struct Counts<'a> {
     elements: u64,
 }
 
-/// Counts a component. Fails at bytes that cannot be read, and at limits of single parts.
+/// Counts a component's items. Fails on malformed input or if a per-item limit is exceeded.
 pub(super) fn count<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Counts<'a>, ComponentError> {
     let mut counts = Counts::default();
     for payload in Parser::new(0).parse_all(bytes) {
@@ -74,7 +73,7 @@ fn check_nested(payload: &Payload<'_>) -> Result<(), ComponentError> {
     }
 }
 
-/// Returns an error for a component inside the component: the first thing in it says if it holds code.
+/// Rejects a nested component. Its first item shows whether it contains code.
 fn refuse_nested(component: &[u8]) -> Result<(), ComponentError> {
     for payload in Parser::new(0).parse_all(component) {
         check_nested(&payload.context(InvalidSnafu)?)?;
@@ -83,7 +82,7 @@ fn refuse_nested(component: &[u8]) -> Result<(), ComponentError> {
 }
 
 impl<'a> Counts<'a> {
-    /// Compares the numbers with the limits of the component's class.
+    /// Checks the counts against the limits of the component's class.
     pub(super) fn check(&self, limits: &Limits) -> Result<(), ComponentError> {
         at_most("core modules", self.modules.len() as u64, limits.core_instances)?;
         at_most("core instances", self.instances.len() as u64, limits.core_instances)?;
@@ -94,8 +93,8 @@ impl<'a> Counts<'a> {
         at_most("globals", self.globals, limits.globals)
     }
 
-    /// Returns the fuel of making an instance. No module has more than one instance, so each segment is
-    /// used once.
+    /// Returns the fuel cost of instantiation. Each module is instantiated at most once, so each
+    /// segment is counted once.
     pub(super) fn instance_fuel(&self, class: Class) -> u64 {
         match class {
             Class::Small => 0,

@@ -1,6 +1,6 @@
-//! [`ComponentError`]: the answers of the upload check that refuse a component.
+//! [`ComponentError`]: why the upload check rejected a component.
 //!
-//! Promises texts for the person who uploads: the thing, and the limit or the remedy.
+//! Each message gives the uploader the problem and either the limit or the remedy.
 
 use snafu::{Snafu, ensure};
 use wasmparser::BinaryReaderError;
@@ -9,31 +9,31 @@ use wasmparser::BinaryReaderError;
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum ComponentError {
-    /// The bytes are no WebAssembly.
-    #[snafu(display("this is no WebAssembly component: `aspen build` makes one"))]
+    /// The input is not WebAssembly.
+    #[snafu(display("this is not a WebAssembly component: `aspen build` makes one"))]
     NotWasm,
     /// The bytes are a core module, which has no types.
     #[snafu(display(
         "this is a core WebAssembly module, not a component: build it with `aspen build`"
     ))]
     CoreModule,
-    /// Something is above its limit.
+    /// A limit was exceeded.
     #[snafu(display("component has {found} {what}, limit is {limit}"))]
     TooMuch {
-        /// The thing that is above its limit.
+        /// The resource that exceeds its limit.
         what: &'static str,
-        /// The number of it.
+        /// The actual count.
         found: u64,
         /// The number allowed.
         limit: u64,
     },
-    /// An instance would begin with more memory than a call may have.
+    /// The initial memory exceeds the per-call limit.
     #[snafu(display(
-        "component has {found} bytes of memory at the start, limit is {limit}; the usual reason is a \
-         large stack: link with -z stack-size=65536 (zig: --stack 65536)"
+        "component has {found} bytes of memory at the start, limit is {limit}; the usual reason is \
+         a large stack: link with -z stack-size=65536 (zig: --stack 65536)"
     ))]
     Memory {
-        /// The bytes that it has.
+        /// The initial size in bytes.
         found: u64,
         /// The bytes allowed.
         limit: u64,
@@ -41,34 +41,35 @@ pub enum ComponentError {
     /// The component is not valid.
     #[snafu(display("component is not valid: {source}"))]
     Invalid {
-        /// The error of wasmparser, with the offset.
+        /// The error from wasmparser, with the offset.
         source: BinaryReaderError,
     },
-    /// The component is valid with proposals that are switched off here.
+    /// The component requires WebAssembly proposals that are disabled.
     #[snafu(display(
         "component uses a part of WebAssembly that functions may not use: {source}{}; {remedy}",
         function.as_ref().map(|name| format!(", in function {name:?}")).unwrap_or_default()
     ))]
     Feature {
-        /// The error of wasmparser, with the offset.
+        /// The error from wasmparser, with the offset.
         source: BinaryReaderError,
         /// The function at that offset, if the component has names.
         function: Option<String>,
         remedy: &'static str,
     },
-    /// A component inside the component that has code of its own.
+    /// A nested component contains code.
     #[snafu(display(
-        "component holds another component with code of its own, as `wac plug`, `wasm-tools compose` \
-         and componentize-qjs make them: upload one program, built for aspen:function alone"
+        "component holds another component with code of its own, as `wac plug`, `wasm-tools \
+         compose` and componentize-qjs make them: upload one program, built for aspen:function \
+         alone"
     ))]
     Composition,
-    /// A component inside the component.
+    /// The component contains a nested component.
     #[snafu(display(
         "component holds another component: export functions from the world itself, not from an \
          interface"
     ))]
     Nested,
-    /// A large component that runs code when an instance is made.
+    /// A large component runs code during instantiation.
     #[snafu(display("component has a start function, which one of more than 2 MiB may not have"))]
     Start,
     /// An import that Aspen does not offer.
@@ -78,12 +79,12 @@ pub enum ComponentError {
         name: String,
         remedy: String,
     },
-    /// An import of the right name and the wrong type.
+    /// An import has a known name but the wrong type.
     #[snafu(display("component imports {function:?} of {name}, which is not in wit/aspen.wit so"))]
     ImportType {
         /// The interface.
         name: String,
-        /// The function as the component wants it, or its name.
+        /// The signature that the component expects, or the function's name.
         function: String,
     },
     /// The component exports no function.

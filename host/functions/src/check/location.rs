@@ -1,14 +1,14 @@
-//! The function at an offset of a component, for the text of a refusal.
+//! Finds the function at a byte offset in a component, for error messages.
 //!
-//! Compilers leave the names of functions in a section called `name` (WebAssembly specification, appendix "Custom
-//! Sections"). A stripped component has none; the refusal then tells the offset alone.
+//! Compilers store function names in the `name` section (WebAssembly specification, appendix
+//! "Custom Sections"). A stripped component has none, so the error reports only the offset.
 
 use wasmparser::{KnownCustom, Name, Parser, Payload, TypeRef};
 
-/// Characters of a name that a refusal repeats: the name is the uploader's text.
+/// The maximum length of a name quoted in an error, since the uploader controls it.
 const NAME_CHARS_MAX: usize = 200;
 
-/// Returns the name of the core function whose code has the byte at `offset`. Names of Rust include the crate.
+/// Returns the name of the core function containing `offset`. Rust names include the crate.
 pub(super) fn function_at(component: &[u8], offset: usize) -> Option<String> {
     let (mut functions, mut found) = (0, None);
     for payload in Parser::new(0).parse_all(component) {

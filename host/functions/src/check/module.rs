@@ -1,7 +1,6 @@
 //! The upload check of one core module.
 //!
-//! The validator has found the module valid before. Leaves out what can be counted over the whole
-//! component: `counts.rs` does that.
+//! The module has already been validated. Out of scope: component-wide counts (`counts.rs`).
 
 use aspen_core::limits::GUEST_TABLE_ELEMENTS_MAX;
 use snafu::{ResultExt, ensure};
@@ -12,8 +11,8 @@ use crate::instrument::facts::facts;
 use crate::profile::class::{Class, Limits};
 use crate::profile::limits::WASM_PAGE_BYTES;
 
-/// Checks the limits of a module, one of `modules` in its component. Returns the number of functions
-/// that the module imports.
+/// Checks the limits of a module, one of `modules` in its component. Returns the number of
+/// functions that the module imports.
 pub(super) fn check_module(
     module: &[u8],
     modules: usize,

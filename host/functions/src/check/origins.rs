@@ -1,7 +1,7 @@
-//! The origin of each function and each instance of a component: imported, or its own.
+//! Tracks whether each function and instance in a component is imported or locally defined.
 //!
-//! Finds an import that the component exports again under another name. Such a component is valid,
-//! but wasmtime cannot run it. Every section gives indices in its order, as the format defines them.
+//! Detects imports that are re-exported under another name, which is valid but unsupported by
+//! wasmtime. Indices are assigned in section order, as the format specifies.
 
 use snafu::ResultExt;
 use wasmparser::{
@@ -31,7 +31,7 @@ impl Origins {
         }
     }
 
-    /// Adds an alias or an export: it gives something that exists one more index.
+    /// Adds an alias or export, which assigns a new index to an existing item.
     fn name_again(&mut self, kind: ComponentExternalKind, is_imported: bool) {
         match kind {
             ComponentExternalKind::Func => self.functions.push(is_imported),
@@ -53,7 +53,7 @@ impl Origins {
         Ok(())
     }
 
-    /// Adds the instances that the component makes.
+    /// Adds the instances that the component creates.
     pub(super) fn add_instances(
         &mut self,
         section: ComponentInstanceSectionReader<'_>,
@@ -71,7 +71,7 @@ impl Origins {
         Ok(())
     }
 
-    /// Adds the aliases of exports of instances.
+    /// Adds aliases of instance exports.
     pub(super) fn add_aliases(
         &mut self,
         section: ComponentAliasSectionReader<'_>,
@@ -86,7 +86,7 @@ impl Origins {
         Ok(())
     }
 
-    /// Adds the imports, and to `names` the names of those that are more than types.
+    /// Adds the imports and appends the names of non-type imports to `names`.
     pub(super) fn add_imports(
         &mut self,
         section: ComponentImportSectionReader<'_>,
@@ -99,7 +99,7 @@ impl Origins {
                 ComponentTypeRef::Instance(_) => self.instances.push(true),
                 _ => {}
             }
-            // `use types.{...}` imports an equal type: a name, no capability.
+            // `use types.{...}` imports a type alias, which grants no capability.
             if !matches!(import.ty, ComponentTypeRef::Type(TypeBounds::Eq(_))) {
                 names.push(import.name.name.to_string());
             }
@@ -127,7 +127,7 @@ impl Origins {
     }
 }
 
-/// Returns true if the thing at the index is imported. The validator refuses an index without a thing.
+/// Returns true if the item at `index` is imported. The validator rejects invalid indices.
 fn at(imported: &[bool], index: u32) -> bool {
     imported.get(index as usize).copied().unwrap_or(false)
 }

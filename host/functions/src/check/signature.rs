@@ -1,7 +1,7 @@
 //! Reads the types of functions from a validated component, without compiling it.
 //!
-//! Promises a bounded description. A type of few bytes can name itself twice at every level and
-//! unfold without end, so levels and parts are counted.
+//! Guarantees a bounded description. A small type definition can double in size at each nesting
+//! level, so both depth and element count are limited.
 
 use aspen_core::function::{Field, FunctionSignature, Type};
 use aspen_core::limits::VAL_DEPTH_MAX;

@@ -1,22 +1,22 @@
-//! The tool that made a component, to name the remedy that fits the tool.
+//! Detects the toolchain that built a component, so that errors can suggest the right fix.
 //!
-//! Compilers leave their names in sections called `producers`. These decide the text of a refusal, never
-//! the refusal itself: a component without them is treated alike.
+//! Compilers identify themselves in `producers` sections. These affect only the error message,
+//! never whether a component is accepted.
 
 use wasmparser::{KnownCustom, Parser, Payload};
 
-/// A tool that makes components or core modules.
+/// A tool that builds components or core modules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Toolchain {
     JavaScript,
     Python,
     Rust,
     Go,
-    /// One of the others, of which most use clang.
+    /// Any other toolchain; most use clang.
     Other,
 }
 
-/// The names that the tools leave. Interpreters come first: they are written in C and Rust.
+/// Producer names. Interpreters are listed first because they are written in C and Rust.
 const MARKS: [(&str, Toolchain); 6] = [
     ("ComponentizeJS", Toolchain::JavaScript),
     ("componentize-py", Toolchain::Python),
@@ -36,7 +36,7 @@ impl Toolchain {
         found.map_or(Toolchain::Other, |(_, toolchain)| *toolchain)
     }
 
-    /// Returns the way to a component without WASI.
+    /// Returns advice on building without WASI.
     pub(super) fn without_wasi(self) -> &'static str {
         match self {
             Toolchain::JavaScript => {
@@ -53,7 +53,7 @@ impl Toolchain {
         }
     }
 
-    /// Returns the way to a component without a feature that the message of the validator names.
+    /// Returns advice on disabling the feature named in the validator's message.
     pub(super) fn without_feature(self, message: &str) -> &'static str {
         let is_simd = message.contains("SIMD");
         match self {

@@ -1,12 +1,12 @@
 //! The reasons why a function with a valid type cannot be called, with the type to use instead.
 //!
-//! The upload check gives them, and so does everything that reads the same types from WIT.
+//! Shared by the upload check and by all code that reads the same types from WIT.
 
 /// The reason why a function's type is not supported.
 pub type UnsupportedReason = &'static str;
 
-/// Parts of all types of one function: far above those of real functions. A type of few bytes can name
-/// itself twice at every level, so that its parts double with each.
+/// The maximum number of type elements per function, far more than real functions need. A small
+/// type definition can double in size at each nesting level.
 pub const TYPE_PARTS_MAX: usize = 1000;
 
 pub const ASYNCHRONOUS: UnsupportedReason =

@@ -1,7 +1,7 @@
 //! The upload check of a component's world: its imports and its exports.
 //!
-//! Promises that a component imports nothing but `aspen:function` and interfaces of types alone, and
-//! that Aspen has values for the types of every exported function.
+//! Guarantees that a component imports only `aspen:function` and type-only interfaces, and that
+//! every exported function uses supported types.
 
 use aspen_core::function::FunctionSignature;
 use aspen_core::limits::NAME_BYTES_MAX;
@@ -18,10 +18,10 @@ use super::signature::signature;
 use super::toolchain::Toolchain;
 use crate::interface::offered;
 
-/// The beginning of the names of Aspen's own interfaces. One that is not offered is of another version.
+/// The name prefix of Aspen's interfaces. An unknown one belongs to a different version.
 const OWN_INTERFACES: &str = "aspen:";
 
-/// Checks that Aspen offers an import, with the types that the component wants.
+/// Checks that Aspen provides an import with the types that the component expects.
 ///
 /// `toolchain` names the tool that made the component.
 pub(super) fn check_import(
@@ -32,7 +32,8 @@ pub(super) fn check_import(
     let offered = offered(name);
     let remedy = || match name.starts_with("wasi:") {
         true => format!(
-            "a function has no clock, files or randomness of its own, but aspen:function/context: {}",
+            "a function has no clock, files or randomness of its own, but aspen:function/context: \
+             {}",
             toolchain().without_wasi()
         ),
         false => "offered are aspen:function/store@0.1.0 and aspen:function/context@0.1.0".into(),
@@ -41,7 +42,7 @@ pub(super) fn check_import(
     let Some(ComponentEntityType::Instance(id)) = item.map(|item| item.ty) else {
         return ForeignImportSnafu { name, remedy: remedy() }.fail();
     };
-    // `use shapes.{...}` imports an interface of the component's own: names of types, no capability.
+    // `use shapes.{...}` imports the component's own type names, which grants no capability.
     if offered.is_none() && !name.starts_with(OWN_INTERFACES) && has_only_types(types, id) {
         return Ok(());
     }
@@ -61,8 +62,7 @@ pub(super) fn check_import(
     Ok(())
 }
 
-/// Returns true if an instance has nothing that could be called or held: wasmtime needs no definition
-/// of it.
+/// Returns true if an instance has no functions or resources, so wasmtime need not link it.
 fn has_only_types(types: TypesRef<'_>, instance: ComponentInstanceTypeId) -> bool {
     types[instance].exports.values().all(|item| match item.ty {
         ComponentEntityType::Type { created, .. } => {

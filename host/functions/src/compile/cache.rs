@@ -1,8 +1,8 @@
-//! Compiled components in memory, and the thread that compiles ahead.
+//! The in-memory cache of compiled components, and the background compilation thread.
 //!
-//! Promises that a component is compiled once, however many calls ask for it at once, and that at most
-//! [`COMPONENTS_READY_MAX`] are kept; the least recently used one goes first.
-//! The simulation has no threads: there every component is compiled in place.
+//! Guarantees that concurrent calls compile a component only once, and that at most
+//! [`COMPONENTS_READY_MAX`] are cached, with LRU eviction. The simulator has no threads, so it
+//! compiles inline.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -16,15 +16,15 @@ use bytes::Bytes;
 use super::compiler::{Compilers, ReadyComponent};
 use crate::profile::class::Class;
 
-/// Components kept ready: 256 of 1 MiB of code each are more than a node's usual set. The next call
-/// of a component that left the cache loads it from disk in 0.1 ms.
+/// The cache capacity: 256 components of 1 MiB each exceed a typical working set. An evicted
+/// component reloads from disk in 0.1 ms.
 pub const COMPONENTS_READY_MAX: usize = 256;
 
-/// The weight of a large component, where a small one has 1: its code takes 50 MiB, and 8 of them fill
+/// The cache weight of a large component (a small one weighs 1). Its code takes 50 MiB, and 8 fill
 /// the cache.
 const LARGE_WEIGHT: usize = 32;
 
-/// Components that wait to be compiled ahead; one more is compiled at its first call.
+/// The background queue's capacity; further components are compiled on first call.
 const WAITING_MAX: usize = 64;
 
 /// The result of compiling a component: ready, or `None` if it cannot run.
@@ -50,7 +50,7 @@ struct CacheState {
 #[derive(Default)]
 struct Slots {
     slots: BTreeMap<ComponentHash, Slot>,
-    /// The number of uses so far: it tells which component was used last.
+    /// A use counter that provides the LRU order.
     uses: u64,
 }
 
@@ -60,7 +60,7 @@ enum Slot {
 }
 
 impl Cache {
-    /// An empty cache, and the thread that compiles ahead.
+    /// Creates an empty cache and starts the background compilation thread.
     pub(crate) fn new(compilers: Compilers) -> Result<Self, std::io::Error> {
         let slots = Mutex::new(Slots::default());
         let shared = Arc::new(CacheState { compilers, slots, changed: Condvar::new() });
@@ -68,18 +68,18 @@ impl Cache {
         Ok(Self { shared, worker })
     }
 
-    /// Compiles ahead, on another thread.
+    /// Compiles a component in the background.
     pub(crate) fn prepare(&self, hash: &ComponentHash, bytes: &Bytes) {
         let Some(worker) = &self.worker else {
-            // The first call meets the same failure, and answers it.
+            // The first call will hit the same error and report it.
             let _met_at_the_call = self.get(hash, || Ok(Some(bytes.clone())));
             return;
         };
-        // The queue is full, or the thread has ended: the first call compiles.
+        // If the queue is full or the thread has exited, the first call compiles instead.
         let _compiled_at_the_call = worker.jobs.try_send((*hash, bytes.clone()));
     }
 
-    /// Returns the component, and compiles it if nobody has; `None` if it is unknown or cannot run.
+    /// Returns the component, compiling it if needed; `None` if it is unknown or cannot run.
     pub(crate) fn get(
         &self,
         hash: &ComponentHash,
@@ -106,7 +106,7 @@ impl Drop for Cache {
     fn drop(&mut self) {
         if let Some(Worker { jobs, thread }) = self.worker.take() {
             drop(jobs);
-            // If the thread panicked, the first call compiled again, and answered.
+            // If the thread panicked, the first call recompiled and reported the result.
             let _answered_at_the_call = thread.join();
         }
     }
@@ -143,8 +143,8 @@ impl CacheState {
         claim.fill(bytes)
     }
 
-    /// Waits for a compilation under way and returns its result; `None` if the caller must compile: then
-    /// the slot is reserved for the caller.
+    /// Waits for a compilation in progress and returns its result. If there is none, reserves the
+    /// slot for the caller and returns `None`.
     fn wait(&self, hash: &ComponentHash) -> Option<CompileResult> {
         let mut guard = self.lock();
         loop {
@@ -166,13 +166,13 @@ impl CacheState {
         }
     }
 
-    /// Locks the slots. They are whole between any two statements, so a panic elsewhere does no harm.
+    /// Locks the slots. They are always consistent, so lock poisoning can be ignored.
     fn lock(&self) -> MutexGuard<'_, Slots> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A reserved slot. When the claim is dropped, those who wait for the slot go on, also after a panic.
+/// A reserved slot. Dropping the claim wakes its waiters, even after a panic.
 struct Claim<'a> {
     shared: &'a CacheState,
     hash: &'a ComponentHash,
@@ -215,7 +215,7 @@ impl Slot {
 }
 
 impl Slots {
-    /// Forgets the least recently used components until the rest fits.
+    /// Evicts the least recently used components until the rest fit.
     fn shrink(&mut self) {
         while self.slots.values().map(Slot::weight).sum::<usize>() > COMPONENTS_READY_MAX {
             let used = |(hash, slot): (&ComponentHash, &Slot)| match slot {

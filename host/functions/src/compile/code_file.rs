@@ -1,8 +1,8 @@
 //! Compiled code on disk, one file for each component.
 //!
-//! Promises that code is used only if its checksum holds and its name fits: the name depends on
-//! wasmtime, the profile, the engine's settings and the component. Any other file is replaced.
-//! Compiled code is never taken from another machine.
+//! Guarantees that code is loaded only if its checksum and file name match. The name is derived
+//! from the wasmtime version, profile, engine settings and component. Any other file is replaced.
+//! Compiled code is never accepted from another machine.
 
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -18,16 +18,16 @@ use crate::profile::{PROFILE_VERSION, WASMTIME_VERSION};
 const MAGIC: &[u8; 16] = b"aspen compiled 1";
 const CHECKSUM_BYTES: usize = 32;
 
-/// Returns the component whose code is on disk, if the code is good.
+/// Loads a component's compiled code from disk, if it is valid.
 pub(super) fn load(engine: &Engine, dir: &Path, hash: &ComponentHash) -> Option<Component> {
     let path = path(engine, dir, hash);
     let bytes = fs::read(&path).ok()?;
     let Some(code) = verify(&bytes) else {
-        tracing::warn!(path = %path.display(), "compiled code is damaged, compiling again");
+        tracing::warn!(path = %path.display(), "compiled code is corrupt, compiling again");
         return None;
     };
-    // SAFETY: the folder is this node's own, the checksum holds, and the name says that this engine
-    // made the code.
+    // SAFETY: this node owns the directory, the checksum matches, and the file name shows that this
+    // engine produced the code.
     match unsafe { Component::deserialize(engine, code) } {
         Ok(component) => Some(component),
         Err(error) => {
@@ -48,7 +48,7 @@ pub(super) fn path(engine: &Engine, dir: &Path, hash: &ComponentHash) -> PathBuf
     dir.join(format!("{key}.compiled"))
 }
 
-/// Keeps code on disk. A failure costs a compilation, nothing else.
+/// Caches code on disk. A failure only costs a recompilation.
 pub(crate) fn store(engine: &Engine, dir: &Path, hash: &ComponentHash, code: &[u8]) {
     let path = path(engine, dir, hash);
     if let Err(error) = write(dir, &path, code) {
@@ -56,7 +56,7 @@ pub(crate) fn store(engine: &Engine, dir: &Path, hash: &ComponentHash, code: &[u
     }
 }
 
-/// Writes a file with another name and renames it: a reader sees all of it or nothing.
+/// Writes a file atomically by renaming a temporary file.
 fn write(dir: &Path, path: &Path, code: &[u8]) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let part = path.with_extension(format!("{}.part", std::process::id()));
@@ -65,13 +65,13 @@ fn write(dir: &Path, path: &Path, code: &[u8]) -> io::Result<()> {
     fs::rename(part, path)
 }
 
-/// Returns the code in a file's bytes, if the bytes are whole.
+/// Returns the code in a file's contents, if they are intact.
 fn verify(bytes: &[u8]) -> Option<&[u8]> {
     let (checksum, code) = bytes.strip_prefix(MAGIC)?.split_at_checked(CHECKSUM_BYTES)?;
     (Sha256::digest(code)[..] == *checksum).then_some(code)
 }
 
-/// SHA-256 in the form of a hasher of the standard library.
+/// Adapts SHA-256 to the standard `Hasher` trait.
 struct KeyHasher(Sha256);
 
 impl Hasher for KeyHasher {
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damaged_code_is_not_used() {
+    fn corrupt_code_is_not_used() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         write(dir.path(), &path, b"code").unwrap();

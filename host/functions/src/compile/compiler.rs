@@ -1,7 +1,7 @@
 //! Compiles components and links them with the host functions.
 //!
-//! Promises that a component's bytes are checked, instrumented and compiled in this order, and that
-//! every replica finds the same bytes fit or unfit. Code from disk spares the compilation.
+//! Guarantees that a component is checked, instrumented and compiled, in that order, and that all
+//! replicas agree on whether it can run. Compilation is skipped if the code is cached on disk.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -24,9 +24,9 @@ use crate::profile::class::Class;
 /// A component that is ready for calls.
 pub(crate) struct ReadyComponent {
     pub class: Class,
-    /// The component with its imports: instances are made of it.
+    /// The linked component, ready to instantiate.
     pub instance: InstancePre<CallData>,
-    /// Fuel of making an instance, besides the fuel of its instructions.
+    /// The fuel cost of instantiation, excluding executed instructions.
     pub instance_fuel: u64,
     /// The exported functions, by name.
     pub functions: BTreeMap<String, Function>,
@@ -34,10 +34,10 @@ pub(crate) struct ReadyComponent {
 
 /// An exported function.
 pub(crate) struct Function {
-    /// The place of the function in the component.
+    /// The function's export index.
     pub index: ComponentExportIndex,
     pub signature: FunctionSignature,
-    /// The type is `func(list<u8>) -> result<list<u8>, string>`, for which a faster way exists.
+    /// True for `func(list<u8>) -> result<list<u8>, string>`, which has a fast path.
     pub is_raw: bool,
 }
 
@@ -47,14 +47,14 @@ pub(crate) struct Compilers {
     large: Compiler,
 }
 
-/// Makes components of one class ready.
+/// Compiles and links components of one class.
 pub(crate) struct Compiler {
     class: Class,
     /// The engine, whose settings are the profile.
     pub engine: Engine,
     /// The host functions.
     linker: Linker<CallData>,
-    /// The folder that keeps compiled code between runs.
+    /// The directory that keeps compiled code between runs.
     pub dir: Option<PathBuf>,
 }
 
@@ -73,7 +73,7 @@ impl Compilers {
         }
     }
 
-    /// Returns true if code of a component is on disk. Damaged code is compiled again.
+    /// Returns true if a component's code is on disk. Corrupt code is recompiled.
     pub(crate) fn has_code(&self, hash: &ComponentHash) -> bool {
         let has =
             |of: &Compiler| Some(code_file::path(&of.engine, of.dir.as_deref()?, hash).exists());
@@ -89,14 +89,14 @@ impl Compiler {
         Ok(Compiler { class, engine, linker, dir })
     }
 
-    /// Returns a component that is ready to run; `None` if its bytes cannot run, which every replica
-    /// finds alike.
+    /// Returns a runnable component, or `None` if it cannot run. All replicas reach the same
+    /// result.
     pub(super) fn make_ready(
         &self,
         hash: &ComponentHash,
         bytes: &[u8],
     ) -> Result<Option<ReadyComponent>, HostError> {
-        // The bytes decide each of these errors, so every replica refuses alike.
+        // These errors depend only on the bytes, so all replicas reject the component.
         let Findings { manifest, instance_fuel } = match examine(bytes) {
             Ok(findings) => findings,
             Err(error) => return Ok(unfit(hash, &error)),

@@ -1,6 +1,6 @@
-//! The engines of wasmtime, one for each class of components, and how hard they optimise.
+//! The wasmtime engines, one per component class, and their optimization level.
 //!
-//! Promises that the level changes speed and memory, and no outcome. The settings are in
+//! Guarantees that the level affects only speed and memory use, never outcomes. The settings are in
 //! `profile/engine.rs`.
 
 use snafu::Snafu;
@@ -9,18 +9,18 @@ use wasmtime::{Engine, OptLevel};
 use crate::profile::class::Class;
 use crate::profile::engine::{config, portable};
 
-/// The level of optimisation. The first call of a component waits for the compiler. Nested loops within
-/// the limits of the upload check, 1.5 MB of them, took 140 s at `Speed` and 21 s at `None` (on a loaded
-/// machine). So `None` is the default, and `Speed` is for components that one trusts.
+/// The optimization level. A component's first call waits for compilation. On a loaded machine, 1.5
+/// MB of nested loops that pass the upload check took 140 s at `Speed` and 21 s at `None`. `None`
+/// is therefore the default; use `Speed` only for trusted components.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Level {
-    /// Code that is up to 1.4 times as fast where a function computes much.
+    /// Up to 1.4 times faster for compute-heavy functions.
     Speed,
     /// Compiles in half the time, and in bounded time.
     #[default]
     None,
-    /// Code for no processor, interpreted: 20 times as slow. Tests show with it that no outcome depends
-    /// on the machine.
+    /// Interpreted bytecode, 20 times slower. Tests use it to show that outcomes are
+    /// machine-independent.
     #[doc(hidden)]
     Portable,
 }
@@ -29,23 +29,22 @@ pub enum Level {
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum EngineError {
-    /// Wasmtime refuses its settings.
+    /// Wasmtime rejected the configuration.
     #[snafu(display("cannot start the WebAssembly engine"))]
     Engine {
-        /// The error of wasmtime.
+        /// The error from wasmtime.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The system gives no thread to compile on.
+    /// The compilation thread could not be spawned.
     #[snafu(display("cannot start the compile thread"))]
     Thread {
-        /// The error of the system.
+        /// The OS error.
         source: std::io::Error,
     },
 }
 
 impl Level {
-    /// Returns the compiler's level for a component of a class. Optimising a large component would take
-    /// a minute.
+    /// Returns the level for a component class. Optimizing a large component would take a minute.
     pub(crate) fn of(self, class: Class) -> OptLevel {
         match (self, class) {
             (Level::Speed, Class::Small) => OptLevel::Speed,
@@ -60,7 +59,7 @@ pub(super) fn engine(class: Class, level: Level) -> wasmtime::Result<Engine> {
         return Engine::new(&portable(class)?);
     }
     let level = level.of(class);
-    // A machine that limits address space has no room for the pool: calls are slower, not different.
+    // The pool may not fit in a limited address space. Calls are then slower but behave the same.
     Engine::new(&config(class, level, true)).or_else(|error| {
         tracing::warn!(%error, "no memory pool, calls will be slower");
         Engine::new(&config(class, level, false))

@@ -1,7 +1,7 @@
-//! The process that compiles one component under limits, seen from inside.
+//! The child side of the resource-limited compilation subprocess.
 //!
-//! Promises to set its limits before it reads a byte, and to end by itself when the node is gone: the
-//! pipe of its standard input then closes.
+//! Guarantees that limits are set before any input is read, and that the process exits when the
+//! node does, which closes its standard input.
 
 use std::any::Any;
 use std::io::{self, Read, Write};
@@ -21,17 +21,17 @@ use crate::instrument;
 use crate::profile::class::Class;
 use crate::profile::engine::config_to_compile;
 
-/// Bytes of the reason why a component cannot run.
+/// The maximum length of a rejection reason, in bytes.
 pub(super) const REASON_BYTES_MAX: u64 = 1024;
 
 /// The exit code if the component cannot run.
 pub(super) const EXIT_UNFIT: u8 = 3;
 
-/// The exit code if the compiler says that it got no memory; Rust's own allocations abort.
+/// The exit code when the compiler reports that it is out of memory; Rust allocations abort.
 pub(super) const EXIT_TOO_LARGE: u8 = 4;
 
-/// The process's own part: sets its limits, reads a component from its standard input and compiles
-/// the component. `level` is `speed` or `none`; the code goes to folder `keep`.
+/// The subprocess entry point: sets limits, then reads and compiles a component from standard
+/// input. `level` is `speed` or `none`; the code is saved in the directory `keep`.
 pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -> ExitCode {
     let checked = limit(seconds, mib).and_then(|()| read());
     let Ok(component) = checked else { return ExitCode::FAILURE };
@@ -46,25 +46,25 @@ pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -
         Err(panic) => resume_unwind(panic),
         Ok(Err(NoCode::Unfit(mut reason))) => {
             reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX as usize));
-            // The node may have gone meanwhile.
+            // The node may already have exited.
             let _ = io::stdout().write_all(reason.as_bytes());
             ExitCode::from(EXIT_UNFIT)
         }
     }
 }
 
-/// Returns true if a panic is that of an allocator, as bumpalo's and wasmtime's. Chance decides which of
-/// the compiler's allocations fails first.
+/// Returns true if a panic came from an allocator, such as bumpalo's or wasmtime's. Which
+/// allocation fails first is unpredictable.
 fn is_without_memory(panic: &(dyn Any + Send)) -> bool {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     text.is_some_and(|text| text.contains("out of memory") || text.contains("out-of-memory"))
 }
 
-/// Sets limits that cannot be raised again, and lets everything else on the machine go first.
+/// Sets hard resource limits and lowers the process priority.
 fn limit(seconds: u64, mib: u64) -> io::Result<()> {
     let at_most = |soft: u64, hard: u64| Rlimit { current: Some(soft), maximum: Some(hard) };
-    // A second later the system kills the process, if the first signal has not ended it.
+    // If the process survives the first signal, the kernel kills it a second later.
     setrlimit(Resource::Cpu, at_most(seconds, seconds + 1))?;
     setrlimit(Resource::As, at_most(mib << 20, mib << 20))?;
     setrlimit(Resource::Core, at_most(0, 0))?;
@@ -72,7 +72,7 @@ fn limit(seconds: u64, mib: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a component with its length in front.
+/// Reads a length-prefixed component.
 fn read() -> io::Result<Vec<u8>> {
     let mut stdin = io::stdin().lock();
     let mut length = [0; 8];
@@ -83,7 +83,7 @@ fn read() -> io::Result<Vec<u8>> {
     Ok(component)
 }
 
-/// Ends the process when the other end of its standard input is gone.
+/// Exits the process when its standard input closes.
 fn end_with_the_pipe() -> io::Result<()> {
     let watch = || {
         // Nothing follows the component: the read returns when the pipe is closed.
@@ -93,7 +93,7 @@ fn end_with_the_pipe() -> io::Result<()> {
     thread::Builder::new().stack_size(64 << 10).spawn(watch).map(drop)
 }
 
-/// The reason why no code was made.
+/// Why compilation produced no code.
 enum NoCode {
     Unfit(String),
     NoMemory,

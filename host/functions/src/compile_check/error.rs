@@ -1,4 +1,4 @@
-//! [`CompileError`]: the answers of the process that tries to compile an upload.
+//! [`CompileError`]: errors from the trial compilation of an upload.
 
 use std::io;
 use std::process::ExitStatus;
@@ -22,10 +22,10 @@ pub enum CompileError {
         /// The memory allowed.
         mib: u64,
     },
-    /// The compiler refuses the component.
+    /// The compiler rejected the component.
     #[snafu(display("component cannot be compiled: {reason}"))]
     Unfit {
-        /// The error of the compiler.
+        /// The error from the compiler.
         reason: String,
     },
     /// The compiler crashed on the component.
@@ -37,13 +37,13 @@ pub enum CompileError {
     /// Other uploads are being compiled; a retry may succeed.
     #[snafu(display("the node is busy compiling other components, try again"))]
     Busy,
-    /// Nobody waits for the answer any more.
+    /// The request was canceled.
     #[snafu(display("the upload was given up"))]
     GivenUp,
     /// The process cannot be started; a retry may succeed.
     #[snafu(display("cannot start a process to compile in: {source}"))]
     Start {
-        /// The error of the system.
+        /// The OS error.
         source: io::Error,
     },
     /// This machine failed.

@@ -1,7 +1,7 @@
-//! The process that compiles one component, seen from the node.
+//! The parent side of the compilation subprocess.
 //!
-//! Promises that the process is gone and waited for when this is dropped, and that it inherits no file
-//! or socket of the node but three pipes.
+//! Guarantees that the process is killed and reaped on drop, and that it inherits no files or
+//! sockets except three pipes.
 
 use std::io::{self, Read, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use super::child::REASON_BYTES_MAX;
 
-/// A running process. The drop kills the process and waits for its end.
+/// A running process, which is killed and reaped on drop.
 pub(super) struct Process {
     pub child: Child,
     /// The thread that writes the component, then holds the pipe.
@@ -26,7 +26,7 @@ impl Process {
         let message = [&(component.len() as u64).to_le_bytes()[..], component].concat();
         let write = move || {
             let mut stdin = stdin?;
-            // This fails if the process is gone, which its status tells.
+            // This fails if the process has exited, which its status will report.
             stdin.write_all(&message).ok().map(|()| stdin)
         };
         let thread = thread::Builder::new().name("aspen-upload".into());
@@ -34,7 +34,7 @@ impl Process {
         Ok(process)
     }
 
-    /// Returns the text that a process wrote before its end.
+    /// Returns the output that the process wrote before exiting.
     pub(super) fn reason(&mut self) -> String {
         let mut reason = vec![];
         if let Some(stdout) = self.child.stdout.take() {
@@ -51,7 +51,7 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
         if let Some(writer) = self.writer.take() {
-            // The writer does not wait: its pipe has no other end any more.
+            // The writer cannot block, because the read end of its pipe is closed.
             let _ = writer.join();
         }
     }

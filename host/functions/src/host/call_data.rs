@@ -1,7 +1,8 @@
 //! [`CallData`]: the host's side of one call, with its view, its writes and its limits.
 //!
-//! Promises that a key reaches the view only if it has a legal length and this shard owns it. Leaves
-//! out the writes themselves (`overlay.rs`) and the functions that the guest calls (`imports.rs`).
+//! Guarantees that a key reaches the view only if it has a legal length and this shard owns it. Out
+//! of scope: the writes themselves (`overlay.rs`) and the functions that the guest calls
+//! (`imports.rs`).
 
 use std::ptr::NonNull;
 
@@ -25,15 +26,15 @@ struct ErasedView(NonNull<dyn View>);
 
 impl ErasedView {
     /// # Safety
-    /// Neither the result nor its holder may be used after the end of `view`.
+    /// Neither the result nor its holder may outlive `view`.
     unsafe fn new(view: &dyn View) -> Self {
         let view: NonNull<dyn View + '_> = NonNull::from(view);
-        // SAFETY: only the lifetime changes, and the caller keeps to the old one.
+        // SAFETY: only the lifetime changes, and the caller upholds the original one.
         Self(unsafe { std::mem::transmute::<NonNull<dyn View + '_>, NonNull<dyn View>>(view) })
     }
 }
 
-/// The data of one call, as wasmtime's store holds them.
+/// The per-call data in wasmtime's store.
 pub(crate) struct CallData {
     view: ErasedView,
     shard: ShardId,
@@ -43,7 +44,7 @@ pub(crate) struct CallData {
     /// The revision that the writes will have; `None` in a cross-shard call.
     pub revision: Option<Revision>,
     pub time_ms: u64,
-    /// The source of chance, from the entry.
+    /// The random seed from the log entry.
     pub seed: u64,
     pub caller: Caller,
     pub principal: Option<CallerPrincipal>,
@@ -61,7 +62,7 @@ impl CallData {
         limits: &'static Limits,
     ) -> Self {
         Self {
-            // SAFETY: the caller keeps to the condition above.
+            // SAFETY: the caller upholds the condition above.
             view: unsafe { ErasedView::new(view) },
             shard: input.shard,
             router: input.router,
@@ -78,19 +79,19 @@ impl CallData {
 
     /// Returns the state that the call started from.
     pub(crate) fn view(&self) -> &dyn View {
-        // SAFETY: `new` was told that the view outlives this value, which `&self` borrows.
+        // SAFETY: the caller of `new` guarantees that the view outlives `self`.
         unsafe { self.view.0.as_ref() }
     }
 
-    /// Returns the view, and the writes for a change.
+    /// Returns the view and a mutable reference to the writes.
     pub(crate) fn parts(&mut self) -> (&dyn View, &mut Overlay) {
         // SAFETY: as in `view`; the overlay is another field, and the view is only read.
         (unsafe { self.view.0.as_ref() }, &mut self.overlay)
     }
 
-    /// Returns a guest's key, or a fault if its length is wrong or another shard has it.
+    /// Validates a guest's key. Faults if its length is invalid or it belongs to another shard.
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<Key, CallStop> {
-        // The length is checked first, for a key of another shard becomes part of the outcome.
+        // Check the length first, because a key from another shard is included in the outcome.
         let key = Key::new(bytes.to_vec()).map_err(|error| {
             let start = bytes[..bytes.len().min(KEY_SHOWN_BYTES)].escape_ascii();
             CallStop::Length(format!("{error}; it starts with \"{start}\""))
@@ -102,8 +103,7 @@ impl CallData {
         Ok(key)
     }
 
-    /// Returns a fault unless this shard has every key of `range`: a part of a range would pass for
-    /// the whole.
+    /// Faults unless this shard owns all of `range`, since a partial result would look complete.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), CallStop> {
         let shard = self.router.range_shard(range);
         if shard == Some(self.shard) || range.is_empty() {
@@ -116,8 +116,8 @@ impl CallData {
         Err(fault.into())
     }
 
-    /// Keeps a line of the log, within the limits. The cause of a fault takes the place of the last line if no
-    /// other is free.
+    /// Records a log line, within limits. If the log is full, a fault's cause replaces the last
+    /// line.
     pub(crate) fn log(&mut self, line: &str) {
         if line.starts_with(CAUSE) {
             self.log.truncate(LOG_LINES_MAX - 1);

@@ -1,17 +1,17 @@
-//! [`CallStop`]: the error of host functions.
+//! [`CallStop`]: the error type of host functions.
 //!
-//! Promises that the guest's faults and the failures of this machine stay apart on their way through
-//! wasmtime, which carries them as errors of any type. A trap of the guest has a type of wasmtime's.
+//! Guarantees that guest faults and host failures remain distinguishable after passing through
+//! wasmtime's type-erased errors. Guest traps use wasmtime's own type.
 
 use std::fmt;
 
 use aspen_core::function::GuestFault;
 use aspen_core::view::HostError;
 
-/// The reason why a host function ends the call.
+/// Why a host function terminated the call.
 #[derive(Debug)]
 pub(crate) enum CallStop {
-    /// The guest broke a limit.
+    /// The guest exceeded a limit.
     Guest(GuestFault),
     /// The guest caused [`GuestFault::KeyOrValueLength`]. The text names the key and the limit.
     Length(String),

@@ -1,7 +1,7 @@
 //! [`Growth`]: the bounds of a guest's memory and tables.
 //!
-//! Promises that growth is refused alike on every machine: above the limits of the component's class
-//! and above the guest's own maximum. A failure to grow within them is one of this machine.
+//! Guarantees that every machine denies the same growth: beyond the class limits or the guest's
+//! declared maximum. Failing to grow within those bounds is a host failure.
 
 use aspen_core::limits::GUEST_TABLE_ELEMENTS_MAX;
 use aspen_core::view::HostError;
@@ -11,13 +11,13 @@ use super::call_stop::CallStop;
 use crate::profile::class::Limits;
 use crate::profile::limits::MEMORIES_MAX;
 
-/// Refuses growth above the limits and above the guest's own maximum. Only the wanted size decides.
-/// Wasmtime asks before it compares with the maximum itself: growth that is allowed here and fails
-/// there would look like a failure of the machine.
+/// Denies growth beyond the limits or the guest's declared maximum, based only on the requested
+/// size. Wasmtime consults this before checking the maximum itself, so growth allowed here but
+/// rejected there would look like a host failure.
 pub(crate) struct Growth {
     /// The limits of the component's class.
     limits: &'static Limits,
-    /// The guest was refused memory or table elements. If the guest gives up later, this is the reason.
+    /// The guest was denied memory or table growth, which is blamed for any subsequent abort.
     pub is_refused: bool,
     /// The guest's present memory.
     pub memory_bytes: usize,
@@ -55,7 +55,7 @@ impl ResourceLimiter for Growth {
         Ok(is_allowed)
     }
 
-    /// Growth was allowed and is not possible: this machine is out of memory, others may have some.
+    /// Permitted growth failed: this machine is out of memory, but other replicas may not be.
     fn memory_grow_failed(&mut self, error: Error) -> wasmtime::Result<()> {
         Err(machine("growing a guest's memory", error))
     }

@@ -1,7 +1,7 @@
 //! The functions of `aspen:function`, as the guest calls them.
 //!
-//! Promises that fuel is charged before work is done: a base for the call, then every byte that
-//! comes in or goes out. Must stay in step with `wit/aspen.wit`, which defines each function.
+//! Guarantees that fuel is charged before work is done: a base cost per call plus a cost per byte
+//! transferred. Keep in sync with `wit/aspen.wit`, which defines each function.
 
 use aspen_core::function::GuestFault;
 use aspen_core::key::{Key, KeyRange, Value};
@@ -91,7 +91,7 @@ impl From<Record> for Versioned {
     }
 }
 
-/// Takes `fuel`, and the price of `bytes`, from the fuel of the call.
+/// Charges the call `fuel` plus the cost of `bytes`.
 fn charge(ctx: &mut Ctx<'_>, fuel: u64, bytes: usize) -> wasmtime::Result<()> {
     let price = fuel + BYTE_FUEL * bytes as u64;
     match ctx.get_fuel()?.checked_sub(price) {
@@ -197,7 +197,7 @@ fn roles(mut ctx: Ctx<'_>, (): ()) -> wasmtime::Result<(Vec<String>,)> {
 
 fn log(mut ctx: Ctx<'_>, (line,): (WasmStr,)) -> wasmtime::Result<()> {
     charge(&mut ctx, HOST_CALL_FUEL, 0)?;
-    // The length is known only with the text: this one price is charged after its work.
+    // The length is known only after decoding, so this is the only cost charged afterward.
     let line = line.to_str(&ctx)?.into_owned();
     charge(&mut ctx, 0, line.len())?;
     ctx.data_mut().log(&line);

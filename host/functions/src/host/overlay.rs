@@ -1,8 +1,8 @@
-//! A call's own writes, over the state that it started from.
+//! A call's uncommitted writes, layered over its initial state.
 //!
-//! Promises that the call sees its writes with the versions that `apply` will give them. In the end
-//! one write per key is left; a key that the call created and deleted again leaves none.
-//! Leaves out fuel and shards, which `imports.rs` checks, and scans, which are in `scan.rs`.
+//! Guarantees that the call sees its writes with the versions that `apply` will assign. At most one
+//! write per key remains, and none for a key that the call both created and deleted. Out of scope:
+//! fuel and shard checks (`imports.rs`) and scans (`scan.rs`).
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use aspen_core::view::{HostError, Record, View};
 
 use super::call_stop::CallStop;
 
-/// A write of the call in its key's place: its value, or `None` for a delete of a stored key.
+/// A pending write: a key and its value, or `None` to delete a stored key.
 pub(super) type Write<'a> = (&'a Key, &'a Option<Value>);
 
 /// The writes of one call.
@@ -27,7 +27,7 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// No writes yet; they will have `revision`.
+    /// Creates an empty overlay whose writes get `revision`.
     pub(super) fn new(revision: Revision) -> Self {
         Self { writes: BTreeMap::new(), bytes: 0, revision }
     }
@@ -41,7 +41,7 @@ impl Overlay {
         }
     }
 
-    /// Returns the record that a write of `value` over the stored record `before` will make.
+    /// Returns the record that results from writing `value` over the stored record `before`.
     pub(super) fn record(&self, before: Option<&Record>, value: &Value) -> Record {
         Record::written(before, value.clone(), self.revision, LeaseId::NONE)
     }
@@ -75,7 +75,7 @@ impl Overlay {
         Ok(())
     }
 
-    /// Returns the writes to the keys of `range`, which is not empty, in order of keys or against it.
+    /// Returns the writes in the non-empty `range`, in ascending or descending key order.
     pub(super) fn writes_in(
         &self,
         range: &KeyRange,
@@ -85,7 +85,7 @@ impl Overlay {
         if reverse { Box::new(writes.rev()) } else { Box::new(writes) }
     }
 
-    /// Returns the writes in order of keys.
+    /// Returns the writes in key order.
     pub(crate) fn into_writes(self) -> Vec<WriteOp> {
         let write = |(key, value)| match value {
             Some(value) => WriteOp::set(key, value),

@@ -1,8 +1,8 @@
 //! A page of a scan: the stored keys of a range, merged with the call's own writes.
 //!
-//! Promises the page that a scan would give after the writes were applied, in both directions. A page
-//! ends at its limit of entries, or after the entry that brings it above `SCAN_PAGE_BYTES`.
-//! Leaves out prices: the caller is asked to pay for every key.
+//! Guarantees the same page as a scan after the writes are applied, in either direction. A page
+//! ends at its entry limit, or after the entry that takes it past `SCAN_PAGE_BYTES`. Out of scope:
+//! fuel costs, which the caller charges per key.
 
 use std::iter::Peekable;
 
@@ -21,8 +21,8 @@ pub(super) struct ScanPage {
     pub more: bool,
 }
 
-/// Returns a page of `range`. Calls `pay` for every key passed, with the bytes that the key adds to
-/// the page; an error of `pay` ends the scan before the key is added.
+/// Returns a page of `range`. Calls `pay` for every key visited, with the bytes that it adds to the
+/// page. If `pay` fails, the scan stops before adding the key.
 pub(super) fn scan(
     overlay: &Overlay,
     view: &dyn View,
@@ -49,14 +49,14 @@ struct Merge<'a, W: Iterator<Item = Write<'a>>> {
     reverse: bool,
     limit: usize,
     page: ScanPage,
-    /// Keys and values of the page.
+    /// Total size of the keys and values in the page.
     bytes: usize,
     pay: &'a mut dyn FnMut(usize) -> Result<(), CallStop>,
     stop: Option<CallStop>,
 }
 
 impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
-    /// Takes the next stored record. Returns true if the scan goes on.
+    /// Processes the next stored record. Returns true to continue the scan.
     fn visit(&mut self, key: &[u8], record: Record) -> bool {
         while let Some((created, value)) = self.created_before(key) {
             let record = self.overlay.record(None, value);
@@ -71,7 +71,7 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
         }
     }
 
-    /// Returns the next write of a key that comes before the stored `key`, and so is not stored.
+    /// Returns the next write whose key precedes the stored `key` and is therefore new.
     fn created_before(&mut self, key: &[u8]) -> Option<(&'a Key, &'a Value)> {
         let reverse = self.reverse;
         let (created, value) = self.writes.next_if(|(written, _)| match reverse {
@@ -81,7 +81,7 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
         Some((created, value.as_ref().expect("only stored keys are deleted")))
     }
 
-    /// Adds to the page. Returns true if the scan goes on.
+    /// Adds an entry to the page. Returns true to continue the scan.
     fn add(&mut self, key: &[u8], record: Record) -> bool {
         if self.page.items.len() >= self.limit || self.bytes > SCAN_PAGE_BYTES {
             self.page.more = true;
@@ -101,7 +101,7 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
         self.stop.is_none()
     }
 
-    /// Adds the writes behind the last stored key.
+    /// Adds the writes that follow the last stored key.
     fn finish(mut self) -> Result<ScanPage, CallStop> {
         let is_open = self.stop.is_none() && !self.page.more;
         while let Some((created, value)) = self.writes.next().filter(|_| is_open) {

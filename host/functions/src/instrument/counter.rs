@@ -1,7 +1,8 @@
 //! Adds the depth counter to one core module.
 //!
-//! Promises that the result is valid if the module is: a global more, and every body as drawn in
-//! `instrument.rs`. Custom sections are dropped; one with the labels of `instrument/labels.rs` is added.
+//! Guarantees that a valid module remains valid. Adds one global and wraps every body as shown in
+//! `instrument.rs`. Custom sections are replaced by one that holds the labels from
+//! `instrument/labels.rs`.
 
 use std::collections::BTreeMap;
 
@@ -28,12 +29,12 @@ pub(super) fn module(
 /// Copies a core module and adds the counter.
 struct Counter {
     facts: ModuleFacts,
-    /// Stack slots that an instance begins with.
+    /// Initial number of stack slots per instance.
     slots: u32,
     /// The function whose body comes next.
     next: usize,
     is_global_added: bool,
-    /// Block types that are added for functions of several results, and their indices.
+    /// Block types added for multi-value functions, and their indices.
     blocks: BTreeMap<Vec<ValType>, u32>,
 }
 
@@ -94,7 +95,7 @@ impl Reencode for Counter {
         Ok(())
     }
 
-    /// Drops the section: it holds names for debuggers, and nothing has checked it.
+    /// Drops the section, which holds unvalidated debug names.
     fn parse_custom_section(
         &mut self,
         _module: &mut encoder::Module,
@@ -103,7 +104,7 @@ impl Reencode for Counter {
         Ok(())
     }
 
-    /// Gives a module without globals the section in its place, before exports and code.
+    /// Inserts a global section before exports and code if the module has none.
     fn intersperse_section_hook(
         &mut self,
         module: &mut encoder::Module,
@@ -184,9 +185,12 @@ mod tests {
             "(module (func))",
             "(module (global i32 (i32.const 1)) (func (export \"f\")))",
             "(module (import \"a\" \"g\" (global i32)) (func (result i32) global.get 0))",
-            "(module (memory 1) (data (i32.const 0) \"a\") (func (result i32 i64) i32.const 1 i64.const 2))",
-            "(module (func (param i32) (result i32) (block (loop (br_if 1 (local.get 0)) (return (i32.const 1)))) (i32.const 2)))",
-            "(module (func (result i32 i64) (i32.const 1) (i64.const 2) (br_table 0 0 (i32.const 0))))",
+            "(module (memory 1) (data (i32.const 0) \"a\") (func (result i32 i64) i32.const 1 \
+             i64.const 2))",
+            "(module (func (param i32) (result i32) (block (loop (br_if 1 (local.get 0)) (return \
+             (i32.const 1)))) (i32.const 2)))",
+            "(module (func (result i32 i64) (i32.const 1) (i64.const 2) (br_table 0 0 (i32.const \
+             0))))",
             "(module (func (result i64 i32) (i64.const 1) (i32.const 2) return))",
         ] {
             instrument(wat);

@@ -1,7 +1,7 @@
 //! Facts about a core module: its functions, imports and globals.
 //!
-//! The instrumentation takes the stack share of each function from here, and the upload check takes
-//! numbers to compare with its limits. The module is valid: the caller has checked it.
+//! Instrumentation uses them for each function's stack share, and the upload check compares them
+//! with its limits. The caller must have validated the module.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use wasmparser::{
 use crate::profile::engine::features;
 use crate::profile::limits::{FRAME_SLOTS, STACK_SLOTS};
 
-/// Bytes of a body that cost one slot.
+/// Function body bytes per stack slot.
 const BODY_BYTES_PER_SLOT: usize = 32;
 
-/// Bytes kept of the name of a function: three names fit in one line of a message.
+/// Function names are truncated to this length, so that three fit on one message line.
 const NAME_BYTES_MAX: usize = 80;
 
 /// Facts about one function of a core module.
@@ -24,17 +24,17 @@ const NAME_BYTES_MAX: usize = 80;
 pub(crate) struct FunctionFacts {
     /// Parameters and locals.
     pub locals: usize,
-    /// The most operands at any point.
+    /// Maximum operand stack height.
     pub operands: usize,
     /// The deepest nesting of blocks.
     pub nesting: usize,
-    /// Bytes of the body.
+    /// Body size in bytes.
     pub bytes: usize,
     pub(super) results: Vec<ValType>,
 }
 
 impl FunctionFacts {
-    /// Returns the slots that a call of the function takes.
+    /// Returns the number of stack slots that one call uses.
     pub(super) fn share(&self) -> i32 {
         let values = (self.locals + self.operands + self.bytes / BODY_BYTES_PER_SLOT) as u32;
         (FRAME_SLOTS + values).min(STACK_SLOTS as u32 + 1) as i32
@@ -48,11 +48,11 @@ pub(crate) struct ModuleFacts {
     pub functions: Vec<FunctionFacts>,
     /// Imported functions.
     pub imports: usize,
-    /// Imported and own globals.
+    /// Imported and locally defined globals.
     pub globals: u32,
     pub(super) types: Vec<FuncType>,
     pub(super) has_global_section: bool,
-    /// The beginning of each function's name, by index, if the module has a name section.
+    /// Truncated function names by index, if the module has a name section.
     pub(super) names: BTreeMap<u32, String>,
 }
 
@@ -113,8 +113,8 @@ fn function_names(section: NameSectionReader<'_>) -> BTreeMap<u32, String> {
         _ => None,
     });
     let printable = |name: &str| {
-        // A symbol that is cut cannot be demangled later. Legacy symbols have no back references,
-        // so this takes linear time.
+        // A truncated symbol cannot be demangled later. Legacy symbols have no back references, so
+        // this takes linear time.
         let is_legacy = name.starts_with("_ZN");
         let name = if is_legacy { &format!("{:#}", rustc_demangle::demangle(name)) } else { name };
         name[..name.floor_char_boundary(NAME_BYTES_MAX)].replace(char::is_control, "?")

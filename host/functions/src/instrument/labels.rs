@@ -1,8 +1,8 @@
-//! Labels in compiled code, which say where a guest stopped and how deep its calls were.
+//! Labels in compiled code that identify where a guest trapped and at what call depth.
 //!
-//! The depth counter ends a call by `unreachable`, as a panic does. So each function is labelled
-//! `SHARE NAME`, and its module `NUMBER/SLOTS`. Wasmtime returns these labels with the frames of a
-//! trap. Guarantees to change neither code nor fuel.
+//! The depth counter traps with `unreachable`, just like a panic. To distinguish the two, each
+//! function is labeled `SHARE NAME` and its module `NUMBER/SLOTS`. Wasmtime includes these labels
+//! in a trap's backtrace. Labels affect neither code nor fuel.
 
 use wasm_encoder::{NameMap, NameSection};
 
@@ -22,8 +22,8 @@ pub(super) fn labels(number: usize, slots: u32, facts: &ModuleFacts) -> NameSect
     names
 }
 
-/// Returns the slots of the module that stopped, if its calls in progress need more. The frames are labels of
-/// module and function, the last call first.
+/// Returns the trapping module's slot limit if its active calls exceed it. Each frame is a pair of
+/// module and function labels, innermost first.
 pub(crate) fn slots_exceeded<'a>(
     mut frames: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>,
 ) -> Option<u32> {

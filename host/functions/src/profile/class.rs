@@ -1,9 +1,9 @@
 //! The two classes of components, and the limits of each.
 //!
-//! A component of more than 2 MiB is *large*: an interpreter of another language, with the program that
-//! the interpreter runs. Large components have limits, an engine and a pool of their own, and few of
-//! their calls run at once, so they take nothing from small ones. Promises that the class follows from
-//! the length alone, so that every replica finds the same class. The numbers are in `limits.rs`.
+//! A component over 2 MiB is *large*: it bundles a language interpreter with the application. Large
+//! components have separate limits, a separate engine and pool, and low concurrency, so they do not
+//! starve small ones. Guarantees that the class depends only on size, so all replicas agree on it.
+//! The values are in `limits.rs`.
 
 use aspen_core::limits::{
     CALL_FUEL_MAX, COMPONENT_BYTES_MAX, GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX,
@@ -20,9 +20,9 @@ use super::limits::{
 /// The class of a component: it decides the limits and the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// A function as compilers make it, of at most 2 MiB.
+    /// Ordinary compiled code, up to 2 MiB.
     Small,
-    /// A whole interpreter.
+    /// A component that bundles an interpreter.
     Large,
 }
 
@@ -33,26 +33,26 @@ pub(crate) struct Limits {
     pub bytes: usize,
     /// Core modules, and their instances.
     pub core_instances: usize,
-    /// Tables of all modules together.
+    /// Total tables across all modules.
     pub tables: usize,
     /// Functions, imported ones included.
     pub functions: usize,
-    /// Functions that all modules together import, from each other and from the host.
+    /// Total function imports across all modules, from each other and from the host.
     pub imports: usize,
-    /// Globals of all modules together.
+    /// Total globals across all modules.
     pub globals: usize,
-    /// Bytes of the body of one function.
+    /// Size of one function body in bytes.
     pub body_bytes: usize,
     pub locals: usize,
-    /// Nested blocks of one function.
+    /// Block nesting depth per function.
     pub nesting: usize,
     /// Adapters between component and core.
     pub canonicals: usize,
-    /// Components inside the component, which may only give its exports their types.
+    /// Nested components, which may only assign types to exports.
     pub nested: usize,
     pub memory_bytes: usize,
     pub fuel: u64,
-    /// Calls that run at once in this process.
+    /// Concurrent calls in this process.
     pub calls_at_once: usize,
 }
 
@@ -73,9 +73,9 @@ static SMALL: Limits = Limits {
     calls_at_once: CALLS_AT_ONCE_MAX,
 };
 
-/// Real components measure: JavaScript (componentize-js 0.23) 12 MB, 12,700 functions, the largest of
-/// 172 KB; Python (componentize-py 0.25) 18 MB in 38 modules, 13,700 functions, 2,300 imported, the
-/// largest of 427 KB.
+/// Measured on real components: JavaScript (componentize-js 0.23) is 12 MB with 12,700 functions
+/// (largest 172 KB); Python (componentize-py 0.25) is 18 MB with 38 modules, 13,700 functions
+/// (largest 427 KB) and 2,300 imports.
 static LARGE: Limits = Limits {
     bytes: LARGE_COMPONENT_BYTES_MAX,
     core_instances: LARGE_CORE_INSTANCES_MAX,
@@ -94,7 +94,7 @@ static LARGE: Limits = Limits {
 };
 
 impl Class {
-    /// Returns the class of a component of `bytes` bytes. They may be more than any class allows.
+    /// Returns the class for a component of size `bytes`, which may exceed every class limit.
     pub(crate) fn of(bytes: usize) -> Class {
         if bytes <= COMPONENT_BYTES_MAX { Class::Small } else { Class::Large }
     }
@@ -107,9 +107,9 @@ impl Class {
         }
     }
 
-    /// Returns the stack slots of a core module with `code` bytes of code, where all modules of the
-    /// component have `all` bytes. The modules of a large component, which have at most one instance
-    /// each, share the slots by their size.
+    /// Returns the stack slots for a core module with `code` of the component's `all` code bytes.
+    /// The modules of a large component have at most one instance each and share the slots in
+    /// proportion to their size.
     pub(crate) fn stack_slots(self, code: u64, all: u64) -> u32 {
         match self {
             Class::Small => GUEST_STACK_SLOTS_MAX,

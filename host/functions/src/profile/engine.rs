@@ -1,8 +1,8 @@
-//! The settings of wasmtime, and the WebAssembly that functions may use.
+//! Wasmtime settings and the WebAssembly features that functions may use.
 //!
-//! Promises the same outcome on every machine: proposals with results that may differ are off, NaNs
-//! are canonical, fuel is counted. The level of optimisation and the pool change speed alone.
-//! The prices of instructions are in `operators.rs`.
+//! Guarantees the same outcome on every machine: nondeterministic proposals are disabled, NaNs are
+//! canonicalized, and fuel is metered. The optimization level and the pool affect only speed.
+//! Instruction costs are in `operators.rs`.
 
 use std::num::NonZeroUsize;
 
@@ -16,22 +16,22 @@ use super::class::Class;
 use super::limits::{FRAME_SLOTS, MEMORIES_MAX, STACK_BYTES, STACK_SLOTS, WASM_STACK_BYTES};
 use super::operators::operator_cost;
 
-/// Calls in progress that all slots together allow.
+/// Maximum call depth that the stack slots allow.
 const FRAMES_MAX: usize = STACK_SLOTS as usize / FRAME_SLOTS as usize;
 
-/// Instance data of a component and of a core module: far above what the upload check lets through
-/// (10,000 functions and 1,000 globals make 0.5 MiB), so that the pool never decides an outcome.
+/// Instance data limit for a component or core module. Far above what the upload check allows
+/// (10,000 functions and 1,000 globals need 0.5 MiB), so the pool never affects an outcome.
 const INSTANCE_BYTES_MAX: usize = 16 << 20;
 
-/// Memory of a pool slot that stays resident between calls: a lean guest fits, so that a call costs
-/// 8 us instead of 27.
+/// Memory kept resident in a pool slot between calls. A small guest fits, which reduces the cost of
+/// a call from 27 us to 8 us.
 const KEEP_RESIDENT_BYTES: usize = 256 << 10;
 
-/// The same for a kernel that cannot say which pages were written: clearing all of them costs more.
+/// The equivalent for kernels that cannot report dirty pages, where clearing costs more.
 const KEEP_RESIDENT_BLIND_BYTES: usize = 128 << 10;
 
-/// The WebAssembly that functions may use: nothing with a result that may differ between machines.
-/// A macro, because wasmparser and wasmtime have different versions of the type.
+/// The WebAssembly features that functions may use, all of them deterministic. This is a macro
+/// because wasmparser and wasmtime use different versions of the type.
 macro_rules! features {
     ($features:ty) => {
         <$features>::MUTABLE_GLOBAL
@@ -51,7 +51,7 @@ pub(crate) fn features() -> wasmparser::WasmFeatures {
     features!(wasmparser::WasmFeatures)
 }
 
-/// Returns the settings of the engine of a class. `level` and `pool` change speed, never an outcome.
+/// Returns the engine settings for a class. `level` and `pool` affect only speed.
 pub(crate) fn config(class: Class, level: OptLevel, pool: bool) -> Config {
     let mut config = Config::new();
     config.strategy(Strategy::Cranelift);
@@ -68,10 +68,10 @@ pub(crate) fn config(class: Class, level: OptLevel, pool: bool) -> Config {
     config.epoch_interruption(false);
     config.max_wasm_stack(WASM_STACK_BYTES);
     config.async_stack_size(STACK_BYTES);
-    // Copy-on-write initialisation skips the fuel of data segments, on some systems only. A large
-    // component has 10 MiB of data, too much to copy for each call: it pays a price of its own.
+    // On some systems, copy-on-write initialization skips the fuel charge for data segments. A
+    // large component has 10 MiB of data, too much to copy per call, so it is charged separately.
     config.memory_init_cow(class == Class::Large);
-    // The frames of a trap tell people if a guest called too deep. No outcome holds them.
+    // Backtraces help diagnose guest stack overflows. They are never part of an outcome.
     config.wasm_backtrace_max_frames(NonZeroUsize::new(FRAMES_MAX));
     config.generate_address_map(false);
     config.native_unwind_info(false);
@@ -84,8 +84,8 @@ pub(crate) fn config(class: Class, level: OptLevel, pool: bool) -> Config {
     config
 }
 
-/// Returns the settings for a process that only compiles: no pool, which needs much address space, and
-/// one thread for a small component. The compiled code is the same.
+/// Returns the settings for a compile-only process: no pool, to save address space, and one thread
+/// for a small component. The compiled code is identical.
 pub(crate) fn config_to_compile(class: Class, level: OptLevel) -> Config {
     let mut config = config(class, level, false);
     config.parallel_compilation(class == Class::Large);
@@ -99,7 +99,7 @@ pub(crate) fn portable(class: Class) -> wasmtime::Result<Config> {
     Ok(config)
 }
 
-/// Returns the settings of the pool of instances.
+/// Returns the instance pool settings.
 fn pooling(class: Class) -> PoolingAllocationConfig {
     let limits = class.limits();
     let slots = limits.calls_at_once as u32;

@@ -1,13 +1,13 @@
-//! The price of each instruction in fuel.
+//! The fuel cost of each instruction.
 //!
-//! Promises that a million fuel buys at most about 1,000 us of CPU, whatever the guest does;
-//! `aspen-bench attacks` measures it. A load is priced as one that waits for memory, 130 ns, for a
-//! guest can make all of its loads such; to an honest guest a call becomes dearer by two thirds.
-//! An instruction that is not named has wasmtime's price, 1 or 0. Other prices are in `prices.rs`.
+//! Guarantees that a million fuel buys at most about 1,000 us of CPU for any guest, as measured by
+//! `aspen-bench attacks`. Every load is priced as a cache miss (130 ns), because a guest can force
+//! all its loads to miss. This raises the cost of a typical call by two thirds. Unlisted
+//! instructions have wasmtime's default cost of 1 or 0. Other costs are in `prices.rs`.
 
 use wasmtime::OperatorCost;
 
-/// Returns wasmtime's table of prices.
+/// Returns the cost table for wasmtime.
 pub(super) fn operator_cost() -> OperatorCost {
     let mut cost = OperatorCost::new();
     macro_rules! set {
@@ -27,7 +27,7 @@ pub(super) fn operator_cost() -> OperatorCost {
     set!(12: F32Add F32Sub F32Min F32Max F32Nearest F32Ceil F32Floor F32Trunc);
     set!(12: F64Add F64Sub F64Min F64Max F64Nearest F64Ceil F64Floor F64Trunc);
     set!(12: F64PromoteF32 F32DemoteF64);
-    // Denormal operands take processors of Intel 40 ns.
+    // Denormal operands take 40 ns on Intel CPUs.
     set!(40: F32Mul F64Mul);
     set!(48: F32Div F64Div F32Sqrt F64Sqrt);
     set!(4: Call CallIndirect TableGet);
@@ -35,7 +35,7 @@ pub(super) fn operator_cost() -> OperatorCost {
     set!(100: TableSet MemoryGrow TableGrow);
     set!(200: RefFunc);
     set!(26: MemoryCopy MemoryInit TableFill TableCopy TableInit);
-    // 65 ns for nothing, on processors of Intel.
+    // Even an empty fill takes 65 ns on Intel CPUs.
     set!(90: MemoryFill);
     cost.variable.memory_grow_per_page = 255;
     cost.variable.table_fill_per_element = 4;

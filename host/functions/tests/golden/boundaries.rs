@@ -1,12 +1,12 @@
-//! The exact point where a call runs out: of fuel, before each kind of work, and of depth.
+//! The exact points at which a call exhausts its fuel (for each kind of work) or its stack.
 //!
-//! Each guest takes a number, burns that much fuel (or goes that deep) and then does one thing more.
-//! The corpus holds the smallest number with which that fails, found by halving.
+//! Each guest burns a given amount of fuel (or recurses to a given depth) and then performs one
+//! more operation. The corpus records the smallest failing amount, found by binary search.
 
 use crate::guest::{typed, with_store_and};
 use crate::{Ask, Case};
 
-/// `$burn` takes so much fuel, one per byte filled, and a little for each 64 KiB.
+/// `$burn` consumes the given fuel: one unit per byte filled, plus a little per 64 KiB.
 const BURN: &str = r#"(func $burn (param $fuel i32)
     (loop
         (if (i32.gt_u (local.get $fuel) (i32.const 65536)) (then
@@ -15,7 +15,7 @@ const BURN: &str = r#"(func $burn (param $fuel i32)
             (br 1))))
     (memory.fill (i32.const 0) (i32.const 0) (local.get $fuel)))"#;
 
-/// The code after the fuel is burnt.
+/// Code to run after burning the fuel.
 const AFTER: &[(&str, &str)] = &[
     ("nothing", ""),
     ("straight code", "(drop (i32.add (i32.const 1) (i32.const 1)))"),
@@ -24,7 +24,8 @@ const AFTER: &[(&str, &str)] = &[
     ("indirect call", "(call_indirect (i32.const 0))"),
     (
         "loop",
-        "(local.set 1 (i32.const 9)) (loop (br_if 0 (local.tee 1 (i32.sub (local.get 1) (i32.const 1)))))",
+        "(local.set 1 (i32.const 9)) (loop (br_if 0 (local.tee 1 (i32.sub (local.get 1) (i32.const \
+         1)))))",
     ),
     ("square root", "(f64.store (i32.const 0) (f64.sqrt (f64.load (i32.const 0))))"),
     ("memory.grow", "(drop (memory.grow (i32.const 1)))"),
@@ -46,7 +47,7 @@ const AFTER_STORE: &[(&str, &str)] = &[
     ),
 ];
 
-/// Functions that go `$n` deep.
+/// Functions that recurse to depth `$n`.
 const DEPTHS: &[(&str, &str)] = &[
     (
         "of a small function",
@@ -61,7 +62,8 @@ const DEPTHS: &[(&str, &str)] = &[
     ),
     (
         "through a table",
-        "(if (local.get $n) (then (call_indirect (param i32) (i32.sub (local.get $n) (i32.const 1)) (i32.const 0))))",
+        "(if (local.get $n) (then (call_indirect (param i32) (i32.sub (local.get $n) (i32.const \
+         1)) (i32.const 0))))",
     ),
 ];
 

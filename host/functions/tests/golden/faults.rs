@@ -1,4 +1,4 @@
-//! Every way in which a guest fails, and results at and above their limits.
+//! Every guest failure mode, and results at and above their limits.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use crate::Case;
 use crate::guest::{plain, typed, wasm, with_store};
 use crate::host_calls::HELP;
 
-/// Bodies of a function without result that trap; there are a memory and a table.
+/// Function bodies that trap. They have no result and may use a memory and a table.
 const TRAPS: &[(&str, &str)] = &[
     ("unreachable", "unreachable"),
     ("i32.div_s by zero", "(drop (i32.div_s (i32.const 1) (i32.const 0)))"),
@@ -48,7 +48,8 @@ const TRAPS: &[(&str, &str)] = &[
     ),
     (
         "endless loop of tables",
-        "(loop (br_if 0 (i32.ne (table.grow 0 (ref.null func) (i32.const 99)) (i32.const -1)))) unreachable",
+        "(loop (br_if 0 (i32.ne (table.grow 0 (ref.null func) (i32.const 99)) (i32.const -1)))) \
+         unreachable",
     ),
     ("too much memory at once, then a trap", "(drop (memory.grow (i32.const 65000))) unreachable"),
     (
@@ -70,7 +71,7 @@ const STARTS: &[(&str, &str)] = &[
     ("memory of the largest size", r#"(memory 256) (func (export "run"))"#),
 ];
 
-/// Calls of the store that end the call, or do so when repeated.
+/// Store operations that abort the call, immediately or when repeated.
 const STORE: &[(&str, &str)] = &[
     ("empty key", "(drop (call $exists (i32.const 0) (i32.const 0)))"),
     ("key too long", "(drop (call $delete (i32.const 0) (i32.const 1025)))"),
@@ -82,15 +83,18 @@ const STORE: &[(&str, &str)] = &[
     ("result unaligned", "(call $get (i32.const 0) (i32.const 1) (i32.const 129))"),
     (
         "bad option",
-        "(call $scan (i32.const 0) (i32.const 0) (i32.const 2) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 128))",
+        "(call $scan (i32.const 0) (i32.const 0) (i32.const 2) (i32.const 0) (i32.const 0) \
+         (i32.const 0) (i32.const 1) (i32.const 128))",
     ),
     (
         "scans until the fuel ends",
-        "(loop (call $scan (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 9999) (i32.const 128)) (br 0))",
+        "(loop (call $scan (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) \
+         (i32.const 0) (i32.const 9999) (i32.const 128)) (br 0))",
     ),
     (
         "own writes scanned until the fuel ends",
-        "(call $put-a) (loop (call $scan (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 3) (i32.const 128)) (br 0))",
+        "(call $put-a) (loop (call $scan (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) \
+         (i32.const 0) (i32.const 1) (i32.const 3) (i32.const 128)) (br 0))",
     ),
     (
         "4 MiB written",
@@ -111,7 +115,7 @@ fn result(ty: &str, bytes: u32) -> Bytes {
     typed(&body, &format!("(result {ty})"), r#"(memory (core memory $i "m"))"#)
 }
 
-/// A function whose result lies at 0 as these bytes say.
+/// A function whose result is the given raw bytes at address 0.
 fn garbage(ty: &str, data: &str) -> Bytes {
     let body = format!(
         r#"(memory (export "m") 1) (data (i32.const 0) "{data}")

@@ -27,11 +27,12 @@ pub const HELP: &str = r#"
     (func $delete-a (drop (call $delete (i32.const 0) (i32.const 1))))
     (func $put-n0 (call $put (i32.const 16) (i32.const 3) (i32.const 8) (i32.const 6)))"#;
 
-/// A page of `n/` to `n0`, and its hash: option at 0x80000 is given flat.
+/// Scans and hashes a page from `n/` to `n0`. The option at 0x80000 is passed flattened.
 fn scan(start: &str, end: &str, reverse: u32, limit: u32) -> String {
     format!(
         "(call $scan {start} {end} (i32.const {reverse}) (i32.const {limit}) (i32.const 128))
-        (i64.add (call $hash (i32.const 128) (i32.const 9)) (call $hash (i32.const 4096) (i32.const 4000)))"
+        (i64.add (call $hash (i32.const 128) (i32.const 9)) (call $hash (i32.const 4096) \
+         (i32.const 4000)))"
     )
 }
 
@@ -44,14 +45,16 @@ fn bodies() -> Vec<(String, String)> {
     let get = |key: &str| {
         format!(
             "(call $get {key} (i32.const 128))
-            (i64.add (call $hash (i32.const 128) (i32.const 48)) (call $hash (i32.const 4096) (i32.const 64)))"
+            (i64.add (call $hash (i32.const 128) (i32.const 48)) (call $hash (i32.const 4096) \
+             (i32.const 64)))"
         )
     };
     let (a, absent, v0) = (A, ABSENT, V0);
     let many = |count: u32| {
         format!(
             "(call $get-many (i32.const 64) (i32.const {count}) (i32.const 128))
-            (i64.add (call $hash (i32.const 128) (i32.const 8)) (call $hash (i32.const 4096) (i32.const 256)))"
+            (i64.add (call $hash (i32.const 128) (i32.const 8)) (call $hash (i32.const 4096) \
+             (i32.const 256)))"
         )
     };
     let list: Vec<(&str, String)> = vec![
@@ -188,7 +191,7 @@ pub fn add(cases: &mut Vec<Case>) {
     for (name, body) in contexts() {
         cases.push(Case::new(format!("host {name}"), context(&body)));
     }
-    // A real guest: examples/bank, compiled once and kept, so that no compiler has a say.
+    // A real guest: examples/bank, precompiled so that results do not depend on the compiler.
     let bank = Bytes::from_static(include_bytes!("bank.wasm"));
     let mut call = |name: &str, function: &str, args: &[Val]| {
         let case = Case::new(format!("bank {name}"), bank.clone()).with(args.to_vec());

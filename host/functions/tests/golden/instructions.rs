@@ -65,10 +65,12 @@ const BODIES: &[(&str, &str)] = &[
         "memory.fill",
         "(memory.fill (i32.const 1) (i32.const 0x1a5) (i32.const 131)) (i64.load (i32.const 128))",
     ),
-    ("memory.fill of nothing", "(memory.fill (i32.const 131072) (i32.const 1) (i32.const 0)) (i64.const 1)"),
+    ("memory.fill of nothing", "(memory.fill (i32.const 131072) (i32.const 1) (i32.const 0)) \
+        (i64.const 1)"),
     (
         "memory.fill of everything",
-        "(memory.fill (i32.const 0) (i32.const 7) (i32.const 131072)) (i64.load (i32.const 131064))",
+        "(memory.fill (i32.const 0) (i32.const 7) (i32.const 131072)) (i64.load (i32.const \
+         131064))",
     ),
     (
         "memory.copy over itself",
@@ -92,7 +94,8 @@ const BODIES: &[(&str, &str)] = &[
     ),
     (
         "table.size and grow",
-        "(i64.extend_i32_u (i32.add (i32.mul (table.grow $t (ref.func $one) (i32.const 36)) (i32.const 100))
+        "(i64.extend_i32_u (i32.add (i32.mul (table.grow $t (ref.func $one) (i32.const 36)) \
+         (i32.const 100))
             (i32.add (table.size $t) (table.grow $t (ref.null func) (i32.const 1)))))",
     ),
     (

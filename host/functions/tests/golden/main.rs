@@ -1,19 +1,19 @@
-//! The golden corpus: guests and inputs with the outcome, writes and fuel that they had when the
-//! profile was made, to the unit.
+//! The golden corpus: guests and inputs with the exact outcome, writes and fuel recorded when the
+//! profile was defined.
 //!
-//! A log outlives the program that wrote it, and replicas are updated one after the other: what a
-//! call comes to must not change unless `PROFILE_VERSION` does. So every line of `expected.txt` is
-//! compared on three engines: Cranelift at both optimisation levels, and Pulley, an interpreter of
-//! portable code, which shows that nothing depends on this processor or on how code is generated.
+//! A log outlives the binary that wrote it, and replicas are upgraded one at a time, so a call's
+//! result must not change unless `PROFILE_VERSION` does. Every line of `expected.txt` is checked on
+//! three engines: Cranelift at both optimization levels, and the portable Pulley interpreter, which
+//! shows that nothing depends on the CPU or on code generation.
 //!
-//! A difference means that an update or a change of settings would make replicas disagree. If it is
-//! wanted, raise `PROFILE_VERSION` in `profile.rs`, and write the file again:
+//! A mismatch means that an upgrade or a settings change would cause replicas to diverge. If the
+//! change is intended, increment `PROFILE_VERSION` in `profile.rs` and regenerate the file:
 //!
 //! ```text
 //! ASPEN_GOLDEN=write cargo nextest run -p aspen-functions golden
 //! ```
 //!
-//! New cases may be added to a profile; lines that it has are only rewritten under a new version.
+//! New cases may be added to a profile, but changing existing lines requires a new version.
 
 #![allow(
     clippy::unwrap_used,
@@ -48,7 +48,7 @@ use aspen_functions::{Level, Options, PROFILE_VERSION};
 use bytes::Bytes;
 use guest::Shard;
 
-/// One call, or a row of calls.
+/// A single call or a series of calls.
 pub struct Case {
     /// Its name in the file.
     pub name: String,
@@ -56,15 +56,15 @@ pub struct Case {
     /// The exported function.
     pub function: String,
     pub ask: Ask,
-    /// Shards of the cluster: with more than one, some keys live elsewhere.
+    /// Number of shards. With more than one, some keys belong to other shards.
     pub shards: u16,
 }
 
-/// The question of a case.
+/// The measurement that a case performs.
 pub enum Ask {
     /// One call with these arguments.
     Call(Vec<Val>),
-    /// The smallest `u32`, up to this one, with which the call does not return.
+    /// The smallest `u32`, up to this bound, for which the call fails.
     Boundary(u32),
 }
 
@@ -75,13 +75,13 @@ impl Case {
         Case { name: name.into(), component, function, ask: Ask::Call(vec![]), shards: 1 }
     }
 
-    /// The same with arguments.
+    /// Sets the arguments.
     pub fn with(self, args: Vec<Val>) -> Case {
         Case { ask: Ask::Call(args), ..self }
     }
 }
 
-/// FNV-1a in 64 bits: files hold hashes of long values.
+/// 64-bit FNV-1a. Long values are stored as hashes.
 pub fn hash(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
@@ -123,12 +123,12 @@ fn short(bytes: &[u8]) -> String {
     }
 }
 
-/// Returns the bytes after that of the codec's form, which does not depend on a function.
+/// Strips the codec's format byte, which is independent of the function.
 fn body(encoded: &[u8]) -> &[u8] {
     &encoded[1..]
 }
 
-/// The result of a call as its line has it.
+/// Formats a call result as a line of the golden file.
 fn line(result: &CallResult) -> String {
     let mut line = match &result.end {
         CallEnd::Returned(bytes) => format!("returned {}", short(bytes)),
@@ -173,7 +173,7 @@ fn answer(shard: &Shard, component: ComponentHash, case: &Case) -> String {
     }
 }
 
-/// Every case on one engine, by name.
+/// Runs every case on one engine and returns the results by name.
 fn run(level: Level) -> BTreeMap<String, String> {
     let mut shard = shard(level);
     let mut answers = BTreeMap::new();

@@ -1,10 +1,9 @@
-//! The price of memory, besides that of the instructions that use it, and the price of making an instance of a
-//! large component.
+//! The fuel cost of memory (excluding instructions) and of instantiating a large component.
 
 use crate::Case;
 use crate::guest::{padded, plain, typed};
 
-/// Guests by name: 32 pages are free, of the 33rd each costs.
+/// Named guests. The first 32 pages are free, and each further page costs fuel.
 const SMALL: [(&str, &str); 6] = [
     ("32 pages at the start", r#"(memory 32) (func (export "run"))"#),
     ("33 pages at the start", r#"(memory 33) (func (export "run"))"#),
@@ -50,7 +49,8 @@ pub fn add(cases: &mut Vec<Case>) {
         let component = plain(&format!(r#"(func (export "run")) {body}"#));
         cases.push(Case::new(format!("large {name}"), padded(&component)));
     }
-    // The last growth can not always be paid for: 255 pages, of which 224 cost, after the earlier spending.
+    // Depending on earlier usage, the final growth (255 pages, 224 of them charged) may run out of
+    // fuel.
     let spent = r#"(memory (export "memory") 1)
         (func (export "run") (param $left i32) (result i32)
             (loop (if (local.get $left) (then (local.set $left (i32.sub (local.get $left) (i32.const 1))) (br 1))))

@@ -1,8 +1,8 @@
 //! Every numeric operator on every pair of its interesting operands, and every load and store at
 //! unaligned addresses: one exported function each, which returns a hash of all results.
 //!
-//! Operands come from memory, so that the compiler cannot compute results itself; results are
-//! hashed by their bits, so that each NaN shows.
+//! Operands are loaded from memory to prevent constant folding. Results are hashed bitwise to
+//! expose differences between NaNs.
 
 use std::fmt::Write;
 
@@ -18,7 +18,7 @@ struct List {
 
 const LISTS: &[List] = &[
     List { name: "i32", ty: "i32", bits: I32 },
-    // Divisors, and what can be divided by -1.
+    // Divisors, and values that can be divided by -1.
     List {
         name: "i32-not-0",
         ty: "i32",
@@ -42,7 +42,7 @@ const LISTS: &[List] = &[
     },
     List { name: "f32", ty: "f32", bits: F32 },
     List { name: "f64", ty: "f64", bits: F64 },
-    // Floats that fit: 0, -0, 1.9, the smallest denormal, and the outermost ones.
+    // In-range floats: 0, -0, 1.9, the smallest denormal, and the extremes.
     List {
         name: "f32-s32",
         ty: "f32",
@@ -129,8 +129,8 @@ const I64: &[u64] = &[
     u64::MAX,
 ];
 
-/// Zeroes, ones, halves (for rounding), denormals, the smallest normal, large ones, infinities,
-/// and NaNs: canonical, negative, with a payload, signalling.
+/// Zeros, ones, halves (for rounding), denormals, the smallest normal, large values, infinities,
+/// and NaNs (canonical, negative, with a payload, signaling).
 const F32: &[u64] = &[
     0,
     0x8000_0000,
@@ -191,7 +191,7 @@ const F64: &[u64] = &[
     0xfff5_a5a5_a5a5_a5a5,
 ];
 
-/// Lists of the operands, type of the result, operators.
+/// Operand lists, result type and operators.
 const OPERATORS: &[(&str, &str, &str)] = &[
     ("i32", "i32", "clz ctz popcnt eqz extend8_s extend16_s"),
     ("i64", "i64", "clz ctz popcnt extend8_s extend16_s extend32_s"),
@@ -235,12 +235,13 @@ const OPERATORS: &[(&str, &str, &str)] = &[
 const LOADS: &str = "i32.load i64.load f32.load f64.load i32.load8_s i32.load8_u i32.load16_s \
     i32.load16_u i64.load8_s i64.load8_u i64.load16_s i64.load16_u i64.load32_s i64.load32_u";
 
-const STORES: &str = "i32.store i64.store f32.store f64.store i32.store8 i32.store16 i64.store8 i64.store16 i64.store32";
+const STORES: &str = "i32.store i64.store f32.store f64.store i32.store8 i32.store16 i64.store8 \
+    i64.store16 i64.store32";
 
-/// Bytes of memory that each list has.
+/// Bytes of memory reserved per list.
 const LIST_BYTES: usize = 256;
 
-/// Behind the lists: bytes to load, and a place to store to.
+/// Scratch area for loads and stores, located after the lists.
 const PLACE: usize = LISTS.len() * LIST_BYTES;
 
 /// The bits of an expression as an `i64`.
@@ -254,7 +255,7 @@ pub fn bits(ty: &str, expression: &str) -> String {
     }
 }
 
-/// Takes an `i64` into the hash in local `$h`.
+/// Mixes an `i64` into the hash in local `$h`.
 pub fn mix(expression: &str) -> String {
     format!(
         "(local.set $h (i64.mul (i64.xor (local.get $h) {expression}) (i64.const 0x100000001b3)))"
@@ -290,7 +291,7 @@ fn operator(name: &str, operands: &str, result: &str) -> String {
     body
 }
 
-/// A name as the component model spells names.
+/// Converts an operator name to a valid component model name.
 fn export(operator: &str) -> String {
     operator.replace(['.', '_'], "-")
 }

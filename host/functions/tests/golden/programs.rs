@@ -1,5 +1,5 @@
-//! Programs made by chance from fixed seeds: the operators in each other's company, over locals,
-//! memory, branches, loops and calls, so that optimisers have something to do.
+//! Random programs generated from fixed seeds. They combine operators with locals, memory,
+//! branches, loops and calls to exercise the optimizers.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use crate::operators::{bits, mix};
 
 const PROGRAMS: u64 = 96;
 
-/// Statements of one function; two levels of blocks inside.
+/// Statements per function. Blocks nest up to two levels deep.
 const STATEMENTS: usize = 24;
 
 const TYPES: [&str; 4] = ["i32", "i64", "f32", "f64"];
@@ -24,7 +24,7 @@ const FLOAT_BINARY: [&str; 7] = ["add", "sub", "mul", "div", "min", "max", "copy
 const FLOAT_UNARY: [&str; 7] = ["abs", "neg", "ceil", "floor", "trunc", "nearest", "sqrt"];
 const FLOAT_COMPARE: [&str; 6] = ["eq", "ne", "lt", "gt", "le", "ge"];
 
-/// Operators from one type to another.
+/// Type conversion operators.
 const CONVERT: [(&str, &str); 24] = [
     ("i32.wrap_i64", "i64"),
     ("i32.eqz", "i32"),
@@ -52,10 +52,10 @@ const CONVERT: [(&str, &str); 24] = [
     ("f64.reinterpret_i64", "i64"),
 ];
 
-/// Xorshift: the same everywhere, for ever.
-struct Chance(u64);
+/// Xorshift, which is stable across platforms and releases.
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -134,7 +134,8 @@ impl Chance {
         }
     }
 
-    /// A statement; `nesting` names the counters of loops, `can_call` lets it call `$help`.
+    /// Generates a statement. `nesting` selects the loop counter; `can_call` allows calling
+    /// `$help`.
     fn statement(&mut self, nesting: usize, can_call: bool) -> String {
         let ty = self.one(&TYPES);
         match self.below(10) {
@@ -188,7 +189,7 @@ impl Chance {
     }
 }
 
-/// Locals of each type that are no parameters, and the counters of loops.
+/// Declares the non-parameter locals of each type and the loop counters.
 fn locals(from: usize) -> String {
     let mut text = String::from("(local $n0 i32) (local $n1 i32) (local $h i64)");
     for ty in TYPES {
@@ -209,10 +210,10 @@ fn all_locals() -> String {
 }
 
 fn program(seed: u64) -> bytes::Bytes {
-    let mut chance = Chance((seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let data: String = (0..4096).map(|_| format!("\\{:02x}", chance.below(256))).collect();
-    let help = chance.statements(STATEMENTS / 4, 1, false);
-    let run = chance.statements(STATEMENTS, 0, true);
+    let mut rng = Rng((seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let data: String = (0..4096).map(|_| format!("\\{:02x}", rng.below(256))).collect();
+    let help = rng.statements(STATEMENTS / 4, 1, false);
+    let run = rng.statements(STATEMENTS, 0, true);
     let params = TYPES.map(|ty| format!("(param ${ty}0 {ty})")).join(" ");
     let core = format!(
         r#"(memory 1) (data (i32.const 0) "{data}")

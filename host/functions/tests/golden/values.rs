@@ -1,5 +1,5 @@
-//! Arguments and results of every type: through memory, as elements of a list that comes back, and
-//! flat, as parameters whose bits are hashed.
+//! Arguments and results of every type, passed both through memory (as elements of an echoed list)
+//! and flattened (as parameters whose bits are hashed).
 
 use aspen_core::val::Val;
 use bytes::Bytes;
@@ -47,7 +47,7 @@ fn echo(ty: &str) -> Bytes {
     component(core, &format!(r#"(param "a" (list {ty})) (result (list {ty}))"#))
 }
 
-/// A function of one parameter that hashes the core values it is made of.
+/// A function that hashes the core values of its single parameter.
 fn flat(ty: &str, core_types: &str) -> Bytes {
     let types = core_types.split_whitespace().enumerate();
     let mixes: String =
@@ -139,7 +139,7 @@ fn samples() -> Vec<(&'static str, &'static str, Vec<Val>)> {
     ]
 }
 
-/// A tuple of 20 numbers: more than parameters, so it goes through memory.
+/// A tuple of 20 numbers exceeds the parameter limit, so it is passed through memory.
 fn spilled() -> Case {
     let core = format!(
         r#"(func (export "run") (param i32) (result i64) (local $h i64) {} {} (local.get $h))"#,
@@ -154,7 +154,7 @@ fn spilled() -> Case {
 pub fn add(cases: &mut Vec<Case>) {
     for (ty, core_types, vals) in samples() {
         let name = ty.trim_start_matches('$');
-        // `list<u8>` is one value, whatever its form.
+        // `list<u8>` is a single value, regardless of its representation.
         let all = match vals
             .iter()
             .map(|val| if let Val::U8(byte) = val { Some(*byte) } else { None })
@@ -188,7 +188,7 @@ pub fn add(cases: &mut Vec<Case>) {
     raw(cases);
 }
 
-/// `func(list<u8>) -> result<list<u8>, string>`, which goes a way of its own.
+/// `func(list<u8>) -> result<list<u8>, string>`, which takes the fast path.
 fn raw(cases: &mut Vec<Case>) {
     let core = r#"(func (export "run") (param i32 i32) (result i32)
         (i32.store (i32.const 0) (i32.eqz (local.get 1)))

@@ -1,6 +1,6 @@
-//! Small guests from text, and a shard to call them on.
+//! Small guests written in WebAssembly text format, and a shard to call them on.
 //!
-//! Leaves out guests written in Rust: those are in the workspace's own tests.
+//! Out of scope: guests written in Rust, which the workspace tests cover.
 
 #![allow(dead_code, reason = "each test file uses another part")]
 
@@ -17,12 +17,12 @@ use aspen_core::view::{HostError, Record};
 use aspen_functions::{Level, Options, STACK_BYTES, WasmFunctions};
 use bytes::Bytes;
 
-/// A component whose export `run` is that of the core module with this body.
+/// Builds a component that exports `run` from a core module with the given body.
 pub fn plain(body: &str) -> Bytes {
     typed(body, "", "")
 }
 
-/// Returns the same with parameters and a result, and the memory for them: `(param "a" string)`.
+/// Like `plain`, with parameters such as `(param "a" string)`, a result, and memory for them.
 pub fn typed(body: &str, ty: &str, options: &str) -> Bytes {
     wasm(&format!(
         r#"(component
@@ -32,18 +32,18 @@ pub fn typed(body: &str, ty: &str, options: &str) -> Bytes {
     ))
 }
 
-/// A component that has the store's functions as `$put`, `$get` and so on in its core
-/// module, with its memory; lists that come back lie from 4096 on.
+/// Builds a component whose core module has a memory and imports the store functions as `$put`,
+/// `$get` and so on. Returned lists are allocated starting at address 4096.
 pub fn with_store(body: &str) -> Bytes {
     with_store_and(body, "")
 }
 
-/// Returns the same with parameters: `(param "n" u32)`.
+/// Like `with_store`, with parameters such as `(param "n" u32)`.
 pub fn with_store_and(body: &str, params: &str) -> Bytes {
     wasm(&format!(include_str!("store.wat"), body = body, params = params))
 }
 
-/// Returns the component, made large by a custom section of zeros.
+/// Pads the component into the large class with a custom section of zeros.
 pub fn padded(component: &Bytes) -> Bytes {
     let mut bytes = component.to_vec();
     let mut size = COMPONENT_BYTES_MAX as u32 + 2;
@@ -58,7 +58,7 @@ pub fn padded(component: &Bytes) -> Bytes {
     bytes.into()
 }
 
-/// WebAssembly from text.
+/// Assembles WebAssembly text.
 pub fn wasm(text: &str) -> Bytes {
     wat::parse_str(text).unwrap_or_else(|error| panic!("{error}\n{text}")).into()
 }
@@ -82,7 +82,7 @@ impl Shard {
         Self { functions, model: Model::new(), router, shard }
     }
 
-    /// Both optimisation levels.
+    /// Returns one shard per optimization level.
     pub fn levels() -> [Self; 2] {
         [Level::Speed, Level::None].map(|level| Self::with(Options { level, ..Options::default() }))
     }
@@ -144,7 +144,7 @@ impl Shard {
     }
 }
 
-/// Asserts that the call failed with this fault, paid all its fuel, and wrote nothing.
+/// Asserts that the call failed with this fault, consumed all its fuel, and wrote nothing.
 pub fn assert_fault(result: &CallResult, fault: GuestFault) {
     assert_eq!(result.end, CallEnd::Faulted(fault));
     assert_eq!(result.fuel.get(), CALL_FUEL_MAX);

@@ -1,9 +1,9 @@
-//! Letting peers in: handshake, admission, hello, and then `serve`.
+//! Accepts incoming connections: handshake, admission, hello, and then `serve`.
 //!
-//! Promises a peer that is not admitted yet no more than one small window, one hello and a few
-//! seconds. Connections of nodes and of clients are counted apart, so that neither can use up the
-//! places of the other, and each tenant has a share of those of clients. A stranger is turned away as soon as its key is known, and a sender that cannot answer
-//! at its address gets at most half of the places for handshakes.
+//! Until it is admitted, a peer is limited to one small window, one hello and a few seconds. Node
+//! and client connections are counted separately, so neither can exhaust the other's slots, and
+//! each tenant has a share of the client slots. An unauthorized peer is rejected as soon as its key
+//! is known. Senders with unvalidated addresses get at most half of the handshake slots.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -40,7 +40,7 @@ use crate::peer::PeerId;
 use crate::pool::{PoolSlot, SharedPool};
 use crate::transport::{Handler, Origin, Purpose};
 
-/// Free places.
+/// Available slots.
 #[derive(Debug)]
 struct Places {
     handshakes: Arc<Semaphore>,
@@ -50,7 +50,7 @@ struct Places {
     tenants: Mutex<BTreeMap<Owner, Weak<InFlight>>>,
 }
 
-/// A connection that is turned away: code and reason.
+/// The close code and reason for a rejected connection.
 struct Rejection(CloseCode, String);
 
 /// Accepts until the endpoint closes or the task is aborted; connections end with it.
@@ -61,7 +61,8 @@ pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>, silent_di
         while connections.try_join_next().is_some() {}
         let is_crowded = places.handshakes.available_permits() <= HANDSHAKES_MAX / 2;
         if is_crowded && !incoming.remote_addr_validated() {
-            // Address validation, RFC 9000, section 8.1.2. It fails only for an address that is validated.
+            // Address validation, RFC 9000, section 8.1.2. It fails only for an address that is
+            // validated.
             let _ = incoming.retry();
             continue;
         }
@@ -76,14 +77,14 @@ pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>, silent_di
                     silent_dials.clone(),
                 ));
             }
-            // Not serving, or too busy to look: both are for the peer to try again.
+            // Not serving, or overloaded. In both cases the peer should retry.
             _ => incoming.refuse(),
         }
     }
     connections.join_all().await;
 }
 
-/// One connection from its first packet to its end.
+/// Handles one connection from its first packet until it closes.
 async fn connection(
     incoming: Incoming,
     handler: Arc<dyn Handler>,
@@ -122,13 +123,13 @@ async fn connection(
             let Rejection(code, reason) = turned;
             debug!(from = %from.id, ?code, reason, "connection turned away");
             connection.close(code.to_varint(), shorten(&reason).as_bytes());
-            // Only now: a stream that ends before its connection does not say why.
+            // Drop these last: a stream that closes before its connection reports no reason.
             drop(streams);
         }
     }
 }
 
-/// Reads the hello and welcomes the peer. The streams stay with the caller for every result.
+/// Reads the hello and sends the welcome. The caller keeps the streams even on failure.
 async fn welcome(
     connection: &Connection,
     streams: &mut Option<(SendStream, RecvStream)>,
@@ -174,7 +175,7 @@ fn purpose_of(frame: &Frame, alpn: &[u8]) -> Result<Purpose, FrameError> {
     named.filter(|purpose| purpose.alpn() == alpn).context(PurposeSnafu)
 }
 
-/// Cuts a reason to the bytes that fit into one packet, at a character's edge.
+/// Truncates a reason at a character boundary so that it fits in one packet.
 fn shorten(reason: &str) -> &str {
     &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]
 }
@@ -189,7 +190,7 @@ impl Places {
         }
     }
 
-    /// Asks the handler about a peer, and takes a slot for its connection.
+    /// Runs the handler's admission check and acquires a connection slot for the peer.
     fn take(
         &self,
         connection: &Connection,
@@ -224,7 +225,7 @@ impl Rejection {
         Self(CloseCode::Refused, reason)
     }
 
-    /// Returns the code for a peer that went by itself; the code reaches no peer.
+    /// Returns the code for a peer that has already disconnected. It is never delivered.
     fn gone() -> Self {
         Self(CloseCode::Closing, "gone".to_owned())
     }

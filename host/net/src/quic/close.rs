@@ -11,21 +11,21 @@ use crate::error::Cause;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum CloseCode {
-    /// The transport closes.
+    /// The transport is shutting down.
     Closing = 1,
     /// The peer is not admitted; the text gives the reason.
     Refused = 2,
-    /// The peer's bytes are no frames; the text names the error.
+    /// The peer sent invalid frames; the message describes the error.
     Malformed = 3,
     /// Too many connections exist, or the peer's hello took too long. Try later.
     Busy = 4,
-    /// The peer took no byte of its replies for too long.
+    /// The peer stopped reading its replies for too long.
     Stalled = 5,
-    /// The peer must be admitted anew.
+    /// The peer must be readmitted.
     Dismissed = 6,
 }
 
-/// An end of a connection that QUIC has no error for.
+/// A connection failure that has no corresponding QUIC error.
 #[derive(Debug, Snafu)]
 pub(super) enum ConnectionEnd {
     /// Nothing was accepted for `WRITE_STALL_MAX`.
@@ -37,12 +37,12 @@ pub(super) enum ConnectionEnd {
     /// Connecting and being admitted took longer than `DIAL_TIMEOUT`.
     #[snafu(display("no connection in time"))]
     Timeout,
-    /// The first frame was no welcome.
+    /// The first frame was not a welcome.
     #[snafu(display("peer did not welcome us"))]
     Unwelcome,
 }
 
-/// Returns the end of a connection on which reading or writing failed.
+/// Returns the cause of a failed read or write on a connection.
 pub(super) fn cause_of(connection: &Connection) -> Cause {
     match connection.close_reason() {
         Some(error) => Arc::new(error),
@@ -50,9 +50,9 @@ pub(super) fn cause_of(connection: &Connection) -> Cause {
     }
 }
 
-/// Returns true if the peer closed the connection because its transport closes.
+/// Returns true if the peer closed the connection because its transport is shutting down.
 pub(super) fn is_goodbye(cause: &Cause) -> bool {
-    // With code 0 if iroh was faster to close than the task that serves the connection.
+    // The code is 0 if iroh closed the connection before the serving task did.
     let codes = [VarInt::from_u32(0), CloseCode::Closing.to_varint()];
     match cause.downcast_ref::<ConnectionError>() {
         Some(ConnectionError::ApplicationClosed(close)) => codes.contains(&close.error_code),
@@ -66,7 +66,8 @@ impl CloseCode {
         VarInt::from_u32(u32::from(self as u8))
     }
 
-    /// Returns code and reason with which the peer closed; `None` if this end closed or the code is unknown.
+    /// Returns the peer's close code and reason, or `None` if the connection was closed locally or
+    /// the code is unknown.
     pub fn of(error: &ConnectionError) -> Option<(Self, String)> {
         const CODES: [CloseCode; 6] = [
             CloseCode::Closing,

@@ -1,6 +1,6 @@
-//! Opening a stream to a peer: resolve its name, connect, say hello, be welcomed.
+//! Opens a stream to a peer: resolves its name, connects, sends a hello and awaits the welcome.
 //!
-//! Promises that no request leaves before the welcome: a request that fails here is certainly not
+//! Guarantees that no request is sent before the welcome, so a request that fails here was never
 //! executed.
 
 use std::{io, net::SocketAddr, sync::Arc};
@@ -30,7 +30,7 @@ use crate::limits::{
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
 
-/// Runs the whole life of one link: dials, tells the callers that wait, moves bytes until the end.
+/// Runs one link: dials, notifies waiting callers, and transfers data until the link closes.
 pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entry: LinkEntry) {
     let begun = Instant::now();
     let opened = match timeout(DIAL_TIMEOUT, open(&endpoint, to, purpose)).await {
@@ -45,13 +45,13 @@ pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entr
     match opened {
         Ok(opened) => {
             let link = Arc::new(Link::new(to, opened.connection.clone()));
-            entry.tell(Ok(link.clone()));
+            entry.report(Ok(link.clone()));
             link.clone().run(opened).await;
             if link.was_left() {
                 entry.note_left();
             }
         }
-        Err(error) => entry.tell(Err(error)),
+        Err(error) => entry.report(Err(error)),
     }
 }
 
@@ -78,7 +78,7 @@ async fn open(
     }
 }
 
-/// Returns the socket addresses behind an address: all of them are tried at once.
+/// Resolves an address to socket addresses, which are all tried concurrently.
 async fn resolve(addr: Address) -> io::Result<Vec<SocketAddr>> {
     match addr {
         Address::Ip(addr) => Ok(vec![addr]),
@@ -86,7 +86,7 @@ async fn resolve(addr: Address) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// Says the purpose of the stream and waits for the welcome.
+/// Sends the stream's purpose and waits for the welcome.
 async fn greet(
     connection: &Connection,
     purpose: Purpose,

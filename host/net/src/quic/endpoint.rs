@@ -1,11 +1,11 @@
 //! The settings of the iroh endpoint.
 //!
-//! One socket where the caller asked, and one of the other family of IP addresses, so that IPv4 and IPv6
-//! peers are reached. No relay, no address lookup, no port mapping, no datagrams, one stream per
-//! connection.
+//! Binds one socket at the requested address and one in the other address family, so that both IPv4
+//! and IPv6 peers are reachable. Relays, address lookup, port mapping and datagrams are disabled.
+//! Each connection has one stream.
 //!
-//! iroh does not let one thing be switched off: connected peers tell each other the addresses of
-//! their sockets and try these too. So traffic may take another way than the address dialled.
+//! One iroh feature cannot be disabled: connected peers exchange their socket addresses and try
+//! those too. Traffic may therefore use an address other than the one dialed.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -43,7 +43,7 @@ pub(super) async fn open(config: &IrohConfig) -> Result<Endpoint, NetError> {
         .clear_ip_transports()
         .bind_addr(addr)
         .map_err(|error| failed(Arc::new(error)))?
-        // A machine may lack one of the families.
+        // A machine may not support both address families.
         .bind_addr_with_opts(of_other_family(addr), BindOpts::default().set_is_required(false))
         .map_err(|error| failed(Arc::new(error)))?
         .secret_key(SecretKey::from_bytes(&config.secret.to_bytes()))
@@ -52,8 +52,8 @@ pub(super) async fn open(config: &IrohConfig) -> Result<Endpoint, NetError> {
     builder.bind().await.map_err(|error| failed(Arc::new(error)))
 }
 
-/// Returns the address of the socket for the other family: on loopback too if `addr` is, and with the
-/// same port if `addr` stands for all addresses of the machine.
+/// Returns the bind address for the other family. It is a loopback address if `addr` is, and uses
+/// the same port if `addr` is a wildcard address.
 fn of_other_family(addr: SocketAddr) -> SocketAddr {
     let (ip, is_loopback) = (addr.ip(), addr.ip().is_loopback());
     let other: IpAddr = match (ip, is_loopback) {
@@ -72,7 +72,7 @@ fn transport_config() -> QuicTransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
         .stream_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES))
-        // Widened by `admitted` once we know whom we talk to.
+        // Increased by `admitted` once the peer is identified.
         .receive_window(VarInt::from_u32(UNADMITTED_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
         .initial_rtt(INITIAL_RTT)

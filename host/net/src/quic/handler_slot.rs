@@ -1,4 +1,4 @@
-//! The place of the handler: empty until the transport serves, and empty again once it is closed.
+//! The handler slot, which is empty before the transport starts serving and after it closes.
 
 use std::{
     fmt,
@@ -8,17 +8,18 @@ use std::{
 use super::lock::lock;
 use crate::transport::Handler;
 
-/// The handler of a transport. `close` empties the slot, because a handler often holds the transport.
+/// The handler of a transport. `close` empties the slot, because a handler often holds the
+/// transport.
 #[derive(Default)]
 pub(super) struct HandlerSlot(Mutex<Option<Arc<dyn Handler>>>);
 
 impl HandlerSlot {
-    /// Returns the handler; `None` if the transport does not serve.
+    /// Returns the handler, or `None` if the transport is not serving.
     pub fn get(&self) -> Option<Arc<dyn Handler>> {
         lock(&self.0).clone()
     }
 
-    /// Puts the handler in. A second handler is a bug.
+    /// Installs the handler. Installing a second one is a bug.
     pub fn set(&self, handler: Arc<dyn Handler>) {
         let before = lock(&self.0).replace(handler);
         assert!(before.is_none(), "a transport serves one handler");

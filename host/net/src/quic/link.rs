@@ -1,10 +1,11 @@
-//! The asking end of one stream: requests go out, replies find their callers.
+//! The client side of a stream: sends requests and routes replies to their callers.
 //!
-//! A call waits for a place, is entered under a fresh id, and is taken out exactly once: by its
-//! reply, by its caller (deadline, or the future dropped), or by the end of the link.
+//! A call waits for a slot, is registered under a new id, and is removed exactly once: when its
+//! reply arrives, when its caller gives up (deadline or dropped future), or when the link closes.
 //!
-//! The lock decides if a call was *sent*: under it the writer marks the call, or finds the call gone
-//! and drops its frame. So `sent: false` is certain, and `sent: true` means that it may have arrived.
+//! While holding the lock, the writer either marks a call as *sent* or finds it removed and drops
+//! its frame. So `sent: false` is definite, and `sent: true` means that the request may have
+//! arrived.
 
 use std::{
     collections::HashMap,
@@ -33,7 +34,7 @@ use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
 use crate::limits::REQUESTS_IN_FLIGHT_MAX;
 use crate::peer::PeerAddr;
 
-/// A stream whose other end has welcomed us: all that a link runs on.
+/// A stream that the peer has accepted, with everything needed to run a link.
 #[derive(Debug)]
 pub(super) struct WelcomedStream {
     pub connection: Connection,
@@ -72,7 +73,7 @@ enum LinkEnd {
     Malformed(FrameError),
 }
 
-/// A call that is entered; taken out when dropped.
+/// A registered call, which is removed on drop.
 struct Call<'a> {
     link: &'a Link,
     id: u64,
@@ -80,7 +81,7 @@ struct Call<'a> {
     is_settled: bool,
 }
 
-/// Ends a link whichever way its task ends.
+/// Closes a link regardless of how its task exits.
 struct EndOnDrop<'a> {
     link: &'a Link,
     connection: &'a Connection,
@@ -97,12 +98,12 @@ impl Link {
         }
     }
 
-    /// Returns the packets that have come from the peer.
+    /// Returns the number of packets received from the peer.
     pub fn packets(&self) -> u64 {
         self.connection.stats().udp_rx.datagrams
     }
 
-    /// Returns the round trip of the fastest path.
+    /// Returns the round-trip time of the fastest path.
     pub fn round_trip(&self) -> Duration {
         let paths = self.connection.paths();
         paths.iter().map(|path| path.rtt()).min().unwrap_or_default()
@@ -113,12 +114,12 @@ impl Link {
         lock(&self.calls).end.is_some()
     }
 
-    /// Returns true if the link ended because the peer closed it in good order.
+    /// Returns true if the peer closed the link gracefully.
     pub fn was_left(&self) -> bool {
         matches!(&lock(&self.calls).end, Some(LinkEnd::Lost(cause)) if is_goodbye(cause))
     }
 
-    /// Asks and waits for the reply until `deadline`, which is `after` its beginning.
+    /// Sends a request and waits for the reply until `deadline`. `after` is the total timeout.
     pub async fn call(
         &self,
         body: Bytes,
@@ -127,10 +128,10 @@ impl Link {
     ) -> Result<Bytes, NetError> {
         let late = |sent| NetError::Deadline { peer: self.peer, after, sent };
         let admitted = timeout_at(deadline, self.place(body.len())).await;
-        let Some((_place, room)) = admitted.map_err(|_| late(false))? else {
+        let Some((_place, space)) = admitted.map_err(|_| late(false))? else {
             return Err(self.ended(false));
         };
-        let mut call = self.enter(body, room)?;
+        let mut call = self.enter(body, space)?;
         match timeout_at(deadline, &mut call.reply).await {
             Ok(Ok(result)) => {
                 call.is_settled = true;
@@ -141,13 +142,13 @@ impl Link {
         }
     }
 
-    /// Waits for a place among the requests in flight and for room for the body.
+    /// Waits for an in-flight request slot and for buffer space for the body.
     async fn place(&self, bytes: usize) -> Option<(SemaphorePermit<'_>, OwnedSemaphorePermit)> {
         let place = self.places.acquire().await.ok()?;
-        Some((place, self.outbox.room(bytes).await?))
+        Some((place, self.outbox.space(bytes).await?))
     }
 
-    fn enter(&self, body: Bytes, room: OwnedSemaphorePermit) -> Result<Call<'_>, NetError> {
+    fn enter(&self, body: Bytes, space: OwnedSemaphorePermit) -> Result<Call<'_>, NetError> {
         let (sender, reply) = oneshot::channel();
         let mut calls = lock(&self.calls);
         if let Some(end) = &calls.end {
@@ -158,11 +159,11 @@ impl Link {
         calls.waiting.insert(id, WaitingCall { reply: sender, sent: false });
         let is_alone = calls.waiting.len() == 1;
         drop(calls);
-        self.outbox.push(Frame { id, kind: FrameKind::Request, body }, room, is_alone);
+        self.outbox.push(Frame { id, kind: FrameKind::Request, body }, space, is_alone);
         Ok(Call { link: self, id, reply, is_settled: false })
     }
 
-    /// Takes a call out and returns true if it was sent. Without effect on a call that is gone already.
+    /// Removes a call and returns true if it was sent. Does nothing if it was already removed.
     fn leave(&self, id: u64) -> bool {
         let waiting = lock(&self.calls).waiting.remove(&id);
         waiting.is_none_or(|waiting| waiting.sent)
@@ -190,7 +191,7 @@ impl Link {
         let settled: Vec<_> = settled.collect();
         drop(calls);
         for (caller, result) in settled {
-            // A caller that is gone in this moment needs no reply.
+            // The caller may have just given up, in which case it needs no reply.
             let _ = caller.send(result);
         }
     }
@@ -208,7 +209,7 @@ impl Link {
         end.error(self.peer, sent)
     }
 
-    /// Ends the link: every call fails with `end`, and no new call enters.
+    /// Closes the link: pending calls fail with `end`, and new calls are rejected.
     fn end(&self, end: LinkEnd) {
         let mut calls = lock(&self.calls);
         if calls.end.is_some() {
@@ -220,12 +221,12 @@ impl Link {
         self.places.close();
         self.outbox.close();
         for waiting in waiting.into_values() {
-            // A caller that is gone in this moment needs no error.
+            // The caller may have just given up, in which case it needs no error.
             let _ = waiting.reply.send(Err(end.error(self.peer, waiting.sent)));
         }
     }
 
-    /// Moves bytes until the connection ends or the task is aborted.
+    /// Transfers data until the connection closes or the task is aborted.
     pub async fn run(self: Arc<Self>, stream: WelcomedStream) {
         let WelcomedStream { connection, mut send, mut recv, decoder } = stream;
         let last = EndOnDrop { link: &self, connection: &connection };
@@ -245,7 +246,7 @@ impl Link {
         if let LinkEnd::Malformed(error) = &end {
             connection.close(CloseCode::Malformed.to_varint(), error.to_string().as_bytes());
         }
-        // The writer first: frames that are unsent now stay unsent.
+        // Stop the writer first, so that unsent frames remain unsent.
         writer.shutdown().await;
         self.end(end);
         drop(last);

@@ -1,8 +1,8 @@
 //! The links of a process, one per peer, address and purpose.
 //!
-//! Promises one attempt per link: the first request begins it, and requests that come meanwhile wait
-//! for the same attempt and share its outcome. An entry leaves the map when its link ends, so the next
-//! request dials afresh and never gets an old failure.
+//! Guarantees one connection attempt per link: the first request starts it, and concurrent requests
+//! share its outcome. An entry is removed when its link closes, so the next request redials and
+//! never sees a stale failure.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,21 +20,20 @@ use crate::transport::Purpose;
 type Outcome = Option<Result<Arc<Link>, NetError>>;
 type Key = (PeerAddr, Purpose);
 
-/// All links, dialling or live.
+/// All links, dialing or live.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     entries: Mutex<BTreeMap<Key, watch::Receiver<Outcome>>>,
-    /// Peers that have closed a link in good order, until somebody asks for them.
+    /// Peers that closed a link gracefully and have not been reported yet.
     left: Mutex<BTreeSet<PeerAddr>>,
     pub silent_dials: SilentDials,
 }
 
-/// A link that is dialling or live, as seen by a request.
+/// A request's handle to a dialing or live link.
 #[derive(Debug)]
 pub(super) struct LinkWaiter(watch::Receiver<Outcome>);
 
-/// A link that is dialling or live, as held by the task that runs it. The end of the task frees the
-/// entry.
+/// The link task's handle to a dialing or live link. The entry is freed when the task exits.
 #[derive(Debug)]
 pub(super) struct LinkEntry {
     links: Arc<Links>,
@@ -43,7 +42,7 @@ pub(super) struct LinkEntry {
 }
 
 impl Links {
-    /// Finds a usable entry, or makes one and lets `begin` start the task behind it.
+    /// Finds a usable entry, or creates one and calls `begin` to start its task.
     pub fn find_or_begin(
         self: &Arc<Self>,
         to: PeerAddr,
@@ -86,7 +85,7 @@ fn is_usable(outcome: &Outcome) -> bool {
 }
 
 impl LinkWaiter {
-    /// Waits for the end of the attempt. `Closed` if its task was ended before.
+    /// Waits for the attempt to finish. Returns `Closed` if its task was stopped first.
     pub async fn wait(mut self) -> Result<Arc<Link>, NetError> {
         let outcome = self.0.wait_for(Option::is_some).await;
         outcome.ok().and_then(|outcome| outcome.clone()).unwrap_or(Err(NetError::Closed))
@@ -94,17 +93,17 @@ impl LinkWaiter {
 }
 
 impl LinkEntry {
-    /// Tells the outcome to all requests that wait.
-    pub fn tell(&self, outcome: Result<Arc<Link>, NetError>) {
+    /// Reports the outcome to all waiting requests.
+    pub fn report(&self, outcome: Result<Arc<Link>, NetError>) {
         self.outcome.send_replace(Some(outcome));
     }
 
-    /// Notes that the dial, which began then, got no answer.
+    /// Records that the dial started at `begun` received no response.
     pub fn note_silence(&self, begun: Instant) {
         self.links.silent_dials.note(self.key.0.id, begun);
     }
 
-    /// Notes that the peer has closed the link in good order.
+    /// Records that the peer closed the link gracefully.
     pub fn note_left(&self) {
         lock(&self.links.left).insert(self.key.0);
     }
@@ -113,7 +112,7 @@ impl LinkEntry {
 impl Drop for LinkEntry {
     fn drop(&mut self) {
         let mut links = lock(&self.links.entries);
-        // A successor may have the place already.
+        // A newer link may already have replaced this entry.
         let is_ours = |entry: &watch::Receiver<_>| entry.same_channel(&self.outcome.subscribe());
         if links.get(&self.key).is_some_and(is_ours) {
             links.remove(&self.key);

@@ -1,10 +1,10 @@
-//! Frames on their way out of one stream.
+//! The outgoing frame queue for one stream.
 //!
-//! Tasks push frames. One writer takes all frames that wait and writes them at once, so that batches
-//! grow by themselves under load and a lone frame leaves immediately.
+//! Tasks push frames, and a single writer writes all queued frames together. Batches therefore grow
+//! automatically under load, while a lone frame is sent immediately.
 //!
-//! Invariant: the queue holds at most `STREAM_BYTES_MAX` body bytes, for each frame carries its
-//! share of that budget and gives it back when it is written or dropped.
+//! Invariant: the queue holds at most `STREAM_BYTES_MAX` body bytes, because each frame holds its
+//! share of that budget until it is written or dropped.
 
 use std::{
     mem,
@@ -29,7 +29,7 @@ use crate::limits::{STREAM_BYTES_MAX, WRITE_STALL_MAX};
 #[derive(Debug)]
 pub(super) struct QueuedFrame {
     pub frame: Frame,
-    pub room: OwnedSemaphorePermit,
+    pub space: OwnedSemaphorePermit,
 }
 
 /// The queue in front of a writer.
@@ -39,7 +39,7 @@ pub(super) struct Outbox {
     filled: Notify,
     /// As of the last frame: see [`Self::push`].
     is_alone: AtomicBool,
-    room: Arc<Semaphore>,
+    space: Arc<Semaphore>,
 }
 
 /// Why a writer stopped.
@@ -47,31 +47,32 @@ pub(super) struct Outbox {
 pub(super) enum WriteEnd {
     /// The connection is gone; the connection has the reason.
     Lost,
-    /// The peer takes nothing.
+    /// The peer has stopped reading.
     Stalled,
 }
 
 impl Outbox {
     pub fn new() -> Self {
-        let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
+        let space = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
         Self {
             queue: Mutex::default(),
             filled: Notify::new(),
             is_alone: AtomicBool::default(),
-            room,
+            space,
         }
     }
 
-    /// Waits for room for a body of `bytes`; `None` once the outbox is closed.
-    pub async fn room(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.room.clone().acquire_many_owned(share(bytes)).await.ok()
+    /// Waits for buffer space for a body of `bytes`. Returns `None` once the outbox is closed.
+    pub async fn space(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.space.clone().acquire_many_owned(share(bytes)).await.ok()
     }
 
-    /// Queues a frame. `is_alone`: the stream has no other request in flight, so the writer need not wait for more frames.
-    pub fn push(&self, frame: Frame, room: OwnedSemaphorePermit, is_alone: bool) {
+    /// Queues a frame. `is_alone`: the stream has no other request in flight, so the writer need
+    /// not wait for more frames.
+    pub fn push(&self, frame: Frame, space: OwnedSemaphorePermit, is_alone: bool) {
         self.is_alone.store(is_alone, Ordering::Relaxed);
         let mut queue = lock(&self.queue);
-        queue.push(QueuedFrame { frame, room });
+        queue.push(QueuedFrame { frame, space });
         let is_first = queue.len() == 1;
         drop(queue);
         if is_first {
@@ -79,9 +80,9 @@ impl Outbox {
         }
     }
 
-    /// Drops the frames that wait; from now on no caller waits for room.
+    /// Drops the queued frames. Callers no longer wait for buffer space after this.
     pub fn close(&self) {
-        self.room.close();
+        self.space.close();
         lock(&self.queue).clear();
     }
 
@@ -93,15 +94,16 @@ impl Outbox {
                 return batch;
             }
             self.filled.notified().await;
-            // The scheduler runs the task that was woken last first: without a step back the writer
-            // would leave with one frame while a hundred tasks are about to push theirs.
+            // The scheduler runs the most recently woken task first. Without yielding, the writer
+            // would send a single frame while a hundred tasks are about to push theirs.
             if !self.is_alone.load(Ordering::Relaxed) {
                 yield_now().await;
             }
         }
     }
 
-    /// Writes until the stream ends. `keep` sees each frame just before it leaves and may drop it.
+    /// Writes until the stream closes. `keep` sees each frame just before it is sent and may drop
+    /// it.
     pub async fn write_to(
         &self,
         stream: &mut SendStream,
@@ -110,12 +112,13 @@ impl Outbox {
         loop {
             let mut batch = self.take().await;
             keep(&mut batch);
-            // Given back at the end of this turn, when all is written.
-            let mut rooms = Vec::with_capacity(batch.len());
-            let mut chunks = encode_frames(batch.into_iter().map(|QueuedFrame { frame, room }| {
-                rooms.push(room);
-                frame
-            }));
+            // Released at the end of this iteration, once everything is written.
+            let mut permits = Vec::with_capacity(batch.len());
+            let mut chunks =
+                encode_frames(batch.into_iter().map(|QueuedFrame { frame, space }| {
+                    permits.push(space);
+                    frame
+                }));
             let mut rest = &mut chunks[..];
             while !rest.is_empty() {
                 match timeout(WRITE_STALL_MAX, stream.write_many_chunks(&mut rest)).await {
@@ -128,7 +131,7 @@ impl Outbox {
     }
 }
 
-/// Returns the permits that a body of `bytes` takes of a byte budget.
+/// Returns the number of byte-budget permits needed for a body of `bytes`.
 pub(super) fn share(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("bodies are checked against BODY_BYTES_MAX")
 }

@@ -1,8 +1,8 @@
-//! The answering end of one admitted stream.
+//! The server side of an admitted stream.
 //!
-//! Each request runs as a task of its own, so a slow one delays no other. When all places or all room
-//! for bodies are taken, the reader stops reading and QUIC makes the peer wait. The tasks end with
-//! the connection.
+//! Each request runs in its own task, so a slow request does not delay others. When request slots
+//! or buffer space run out, the reader stops reading and QUIC applies backpressure to the peer. The
+//! tasks stop when the connection closes.
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
@@ -29,7 +29,7 @@ use crate::limits::{
 };
 use crate::transport::{Handler, Origin, Purpose};
 
-/// A stream whose dialling end is admitted.
+/// A stream from an admitted peer.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub purpose: Purpose,
@@ -68,7 +68,7 @@ enum ServeEnd {
     Malformed(FrameError),
 }
 
-/// Closes a connection when its task ends, in any way.
+/// Closes a connection regardless of how its task exits.
 struct CloseOnDrop(Connection);
 
 /// Serves until the connection ends or the task is aborted.
@@ -94,7 +94,7 @@ pub(super) async fn run(
     writer.spawn(async move { writing.outbox.write_to(&mut send, |_| {}).await });
     let mut answers = JoinSet::new();
     let mut dismissed = stream_state.handler.dismissed(from.id, purpose);
-    // A reader that waits for a place does not see the connection end: look at that too.
+    // A reader waiting for a slot does not notice a closed connection, so watch for that too.
     let end = select! {
         biased;
         end = read(&stream_state, &mut recv, decoder, &mut answers) => end,
@@ -148,22 +148,23 @@ async fn read(
     }
 }
 
-/// Handles one request and queues its reply. The place is free when the reply is queued.
+/// Handles one request, queues its reply, and then releases the slot.
 async fn answer(stream_state: Arc<StreamState>, frame: Frame, place: (Permits, Option<Permits>)) {
     let Frame { id, body, .. } = frame;
     let handling =
         async { stream_state.handler.handle(stream_state.from, stream_state.purpose, body).await };
-    // Unwind safe: the handler touches no data of this task but the stream's state, and changes none.
+    // Unwind safe: the handler touches no data of this task but the stream's state, and changes
+    // none.
     let reply = AssertUnwindSafe(handling).catch_unwind().await;
     let (kind, body) = match reply {
         Ok(body) if body.len() <= BODY_BYTES_MAX => (FrameKind::Response, body),
         Ok(_) => failure(NoReplyCause::ReplyTooLarge),
         Err(_) => failure(NoReplyCause::HandlerFailed),
     };
-    if let Some(room) = stream_state.outbox.room(body.len()).await {
+    if let Some(space) = stream_state.outbox.space(body.len()).await {
         let is_alone =
             stream_state.in_flight.requests.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
-        stream_state.outbox.push(Frame { id, kind, body }, room, is_alone);
+        stream_state.outbox.push(Frame { id, kind, body }, space, is_alone);
     }
     drop(place);
 }
@@ -173,7 +174,7 @@ fn failure(cause: NoReplyCause) -> (FrameKind, Bytes) {
 }
 
 impl StreamState {
-    /// Waits for a place among the requests in flight and for room for the body.
+    /// Waits for an in-flight request slot and for buffer space for the body.
     async fn place(&self, bytes: usize) -> Option<(Permits, Option<Permits>)> {
         let own = self.in_flight.acquire(bytes).await?;
         match &self.tenant {

@@ -1,9 +1,11 @@
-//! Dials that got no answer from a peer whose own connection to this process lives.
+//! Tracks unanswered dials to a peer that has a live inbound connection to this process.
 //!
-//! iroh 1.4.1 sends every dial of a peer to the path that it selected for that peer, whatever address is dialled. It selects
-//! when a connection opens, not when one ends. So a peer that is killed and connects from a new address within the idle time
-//! is dialled at its old address: for some seconds, or for a minute and more (`findings/iroh-dials-the-old-address.sh`). The
-//! remedy: the new connection ends, the peer connects again, and iroh selects anew.
+//! iroh 1.4.1 sends every dial over the path it selected for that peer, regardless of the address
+//! dialed. It selects a path when a connection opens, but not when one closes. If a peer is killed
+//! and reconnects from a new address within the idle timeout, it is still dialed at its old
+//! address, for anywhere from a few seconds to over a minute
+//! (`findings/iroh-dials-the-old-address.sh`). The workaround is to close the new connection, so
+//! that the peer reconnects and iroh selects a path again.
 
 use tokio_real::sync::broadcast;
 use tokio_real::time::Instant;
@@ -11,7 +13,7 @@ use tokio_real::time::Instant;
 use crate::limits::NODE_CONNECTIONS_MAX;
 use crate::peer::PeerId;
 
-/// The news of such dials: the peer, and the begin of the dial.
+/// Broadcasts the peer and start time of each unanswered dial.
 #[derive(Clone, Debug)]
 pub(super) struct SilentDials(broadcast::Sender<(PeerId, Instant)>);
 
@@ -22,16 +24,16 @@ impl Default for SilentDials {
 }
 
 impl SilentDials {
-    /// Tells that a dial got no answer.
+    /// Reports that a dial received no response.
     pub fn note(&self, peer: PeerId, begun: Instant) {
         // Fails if no node is connected.
         let _ = self.0.send((peer, begun));
     }
 
-    /// Waits until a dial of `peer` that begins from now on gets no answer.
+    /// Waits until a dial to `peer` started after this call receives no response.
     pub async fn next_of(&self, peer: PeerId) {
         let (mut dials, now) = (self.0.subscribe(), Instant::now());
-        // The only error is for news that were missed: the next dial tells again.
+        // The only possible error is a missed notification, and the next dial sends another.
         while !dials.recv().await.is_ok_and(|(to, begun)| to == peer && begun >= now) {}
     }
 }

@@ -1,4 +1,4 @@
-//! Peers for the tests of the transport: servers with a scripted handler, and clients, on 127.0.0.1.
+//! Peers for the transport tests: clients, and servers with a scripted handler, on 127.0.0.1.
 
 use std::{
     net::SocketAddr,
@@ -23,7 +23,7 @@ pub const LOCALHOST: &str = "127.0.0.1:0";
 
 /// Echoes, except for the bodies below.
 pub struct Script {
-    /// Peers for this purpose are refused with these words.
+    /// Peers that connect for this purpose are rejected with this message.
     pub refuse: Option<(Purpose, String)>,
     /// Connections admitted.
     pub admitted: AtomicUsize,
@@ -31,11 +31,11 @@ pub struct Script {
     pub hanging: Arc<Semaphore>,
 }
 
-/// The handler never answers this body.
+/// The handler never responds to this body.
 pub const HANG: &[u8] = b"hang";
-/// The handler panics at this one.
+/// The handler panics on this body.
 pub const PANIC: &[u8] = b"panic";
-/// The reply to this one is a byte too long.
+/// The reply to this body is one byte too long.
 pub const HUGE: &[u8] = b"huge";
 
 impl Script {
@@ -67,7 +67,7 @@ impl Handler for Script {
                     hanging.add_permits(1);
                     std::future::pending().await
                 }
-                PANIC => panic!("a handler with a defect, as the test wants it"),
+                PANIC => panic!("a handler with a bug, as the test wants it"),
                 HUGE => Bytes::from(vec![0; BODY_BYTES_MAX + 1]),
                 _ => body,
             }

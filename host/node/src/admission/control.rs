@@ -1,9 +1,9 @@
-//! Admission control of one node: calls of functions that take long wait here.
+//! Per-node admission control: queues calls to long-running functions.
 //!
-//! Promises that a call waits at most [`HEAVY_WAIT`]; then the client is told to ask again, and
-//! nothing was proposed. Each node holds back the calls that it proposes as a leader and the calls
-//! that it runs in the background, and counts the calls that it applies for others. The rules are
-//! in `rules.rs`.
+//! Guarantees that a call waits at most [`HEAVY_WAIT`]. After that, the client is asked to retry
+//! and nothing has been proposed. Each node throttles the calls that it proposes as leader or runs
+//! in the background, and accounts for the calls that it applies as a follower. The rules are in
+//! `rules.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,22 +18,22 @@ use tokio::time::Instant;
 use super::rules::{Admission, Arrival, Executor, QueuePlace, Rules};
 use crate::limits::HEAVY_WAIT;
 
-/// Admission control of one node.
+/// Per-node admission control.
 ///
-/// Apply runs one call after the other, so a client that calls endless loops without pause would have
-/// a shard to itself. A leader therefore lets calls of heavy functions wait before it proposes them.
-/// Queries and runs of functions across shards pass the same door of the node, and the door of the
-/// background threads. The run of a schedule waits likewise before the leader proposes its tick. The
-/// replica that applies a call reports the time of the call (`StateReader::watch_calls`), on every
-/// node, so a new leader knows which functions are heavy.
+/// Calls are applied sequentially, so a client that keeps calling an infinite loop could monopolize
+/// a shard. The leader therefore delays calls to heavy functions before proposing them. Queries and
+/// cross-shard calls pass through the same node gate, and through the gate for background threads.
+/// A scheduled run also waits before the leader proposes its tick. Every replica reports the
+/// duration of the calls it applies (`StateReader::watch_calls`), so a new leader knows which
+/// functions are heavy.
 ///
-/// Not bounded: calls that were under way together when their function turned out to be heavy. They
-/// run, and the doors stay closed for up to [`HEAVY_REST_MAX`](crate::limits::HEAVY_REST_MAX). A
-/// client whose own heavy call waits can number `SESSION_WINDOW` further requests in that session;
-/// its other requests to that shard then wait too.
+/// Calls that are already in flight when their function turns out to be heavy are not limited. They
+/// run, and the gates remain closed for up to [`HEAVY_REST_MAX`](crate::limits::HEAVY_REST_MAX).
+/// While a client's heavy call is queued, the client can issue `SESSION_WINDOW` more requests in
+/// that session; after that, its other requests to the shard also wait.
 pub struct AdmissionControl {
     inner: Mutex<Inner>,
-    /// A waiting call may be able to run.
+    /// Signals that a queued call may be able to run.
     changed: Notify,
 }
 
@@ -42,7 +42,7 @@ struct Inner {
     waiting: BTreeMap<QueuePlace, oneshot::Sender<Option<Pass>>>,
 }
 
-/// A heavy call is inside until its pass is dropped.
+/// A permit for a heavy call. Dropping it releases the call's slot.
 pub struct Pass {
     control: Arc<AdmissionControl>,
     executor: Executor,
@@ -55,7 +55,7 @@ impl Drop for Pass {
     }
 }
 
-/// A call that waits; given up when this is dropped.
+/// Cancels a queued call when dropped.
 struct WaitGuard<'a>(&'a AdmissionControl, QueuePlace);
 
 impl Drop for WaitGuard<'_> {
@@ -77,7 +77,8 @@ impl Default for AdmissionControl {
 }
 
 impl AdmissionControl {
-    /// Waits until `call` may run on `executor`. A heavy call is over when its pass is dropped.
+    /// Waits until `call` may run on `executor`. A heavy call holds a slot until its pass is
+    /// dropped.
     pub async fn admit(
         self: &Arc<Self>,
         caller: Caller,
@@ -109,12 +110,12 @@ impl AdmissionControl {
         }
     }
 
-    /// Notes that other work than a call of a function was asked of `shard`.
+    /// Records that `shard` received a request other than a function call.
     pub fn note_other(&self, shard: ShardId) {
         self.inner().rules.note_other(Instant::now(), Executor::apply(shard));
     }
 
-    /// Notes that a call ran, its time, and its fuel if it ran to an end.
+    /// Records a call's duration and, if it ran to completion, its fuel usage.
     pub fn note_run(&self, executor: Executor, call: &Call, took: Duration, fuel: Option<Fuel>) {
         let function = (&call.component, &*call.function);
         if self.inner().rules.note_run(Instant::now(), executor, function, took, fuel) {
@@ -122,13 +123,13 @@ impl AdmissionControl {
         }
     }
 
-    /// Admits waiting calls for ever.
+    /// Admits queued calls in a loop. Never returns.
     pub async fn run(self: Arc<Self>) {
         loop {
             let opens = self.admit_waiting();
             match opens {
                 Some(opens) => {
-                    // After the time and after a change alike, the next look finds out.
+                    // The next iteration rechecks the queue after either a timeout or a change.
                     let left = opens.saturating_duration_since(Instant::now());
                     let _ = tokio::time::timeout(left, self.changed.notified()).await;
                 }
@@ -137,7 +138,8 @@ impl AdmissionControl {
         }
     }
 
-    /// Admits the calls that may run; returns when the next one may, should nothing happen before.
+    /// Admits all eligible calls. Returns when the next one becomes eligible if nothing else
+    /// changes.
     fn admit_waiting(self: &Arc<Self>) -> Option<Instant> {
         let mut inner = self.inner();
         let now = Instant::now();
@@ -150,7 +152,7 @@ impl AdmissionControl {
         drop(inner);
         for (sender, pass) in admitted {
             if let Some(sender) = sender {
-                // If the receiver has gone, the pass is dropped.
+                // If the receiver is closed, the pass is dropped.
                 let _ = sender.send(pass);
             }
         }

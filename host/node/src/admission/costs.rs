@@ -1,7 +1,7 @@
-//! The cost of functions: which are light and which are heavy.
+//! Tracks function costs to classify each function as light or heavy.
 //!
-//! Promises bounded memory: of [`FUNCTIONS_KNOWN_MAX`] functions, those called last, the cost is
-//! known.
+//! Guarantees bounded memory: only the [`FUNCTIONS_KNOWN_MAX`] most recently called functions are
+//! tracked.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use aspen_core::ids::ComponentRef;
 
 use crate::limits::{FUNCTIONS_KNOWN_MAX, HEAVY_TIME};
 
-/// The time that calls of each function took lately, by the function's name as clients give it.
+/// Recent call durations, keyed by the function name that clients use.
 #[derive(Default)]
 pub struct Costs {
     pub functions: BTreeMap<ComponentRef, BTreeMap<String, Cost>>,
@@ -19,20 +19,20 @@ pub struct Costs {
 }
 
 pub struct Cost {
-    /// The longest time lately: each cheap call halves it.
+    /// The longest recent duration. Each cheap call halves it.
     took: Duration,
-    /// The number of the last call, counted over all functions.
+    /// The sequence number of the last call, counted across all functions.
     used: u64,
 }
 
 impl Costs {
-    /// Returns true if calls of the function are known to be cheap.
+    /// Returns true if calls to the function are known to be cheap.
     pub fn is_light(&self, component: &ComponentRef, function: &str) -> bool {
         let known = self.functions.get(component).and_then(|of| of.get(function));
         known.is_some_and(|cost| cost.took < HEAVY_TIME)
     }
 
-    /// Notes a call; returns true if the function is light now and was not before.
+    /// Records a call. Returns true if the function has just become light.
     pub fn note(&mut self, component: &ComponentRef, function: &str, took: Duration) -> bool {
         self.uses += 1;
         let used = self.uses;
@@ -51,7 +51,7 @@ impl Costs {
         took < HEAVY_TIME
     }
 
-    /// Forgets the function that was not called for longest.
+    /// Evicts the least recently called function.
     fn forget_one(&mut self) {
         let all = self.functions.iter().flat_map(|(component, of)| {
             of.iter().map(move |(function, cost)| (cost.used, component, function))

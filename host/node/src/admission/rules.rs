@@ -1,25 +1,24 @@
-//! The rules of admission control: when a function that takes long may run.
+//! Admission control rules, which decide when a long-running function may run.
 //!
-//! A function is light once a call of the function was cheap; before, and while its calls take
-//! long, the function is heavy. Light calls pass at once. Heavy calls pass one at a time through
-//! two doors: the door of their executor (a shard's apply, or the background threads) and the door
-//! of the node:
+//! A function is heavy until a call to it proves cheap, and whenever its calls are slow; otherwise
+//! it is light. Light calls are admitted immediately. Heavy calls pass one at a time through two
+//! gates: their executor's gate (a shard's apply loop or the background threads) and the node gate:
 //!
 //! ```text
-//! light -----------------------------------------------------------------------> runs
-//! heavy --> waits; callers alternate --> door of the shard --> door of the node --> runs for t
-//!                                        then both stay closed for HEAVY_REST * t
+//! light ------------------------------------------------------------> runs
+//! heavy --> queued; callers alternate --> shard gate --> node gate --> runs for t
+//!                                         then both remain closed for HEAVY_REST * t
 //! ```
 //!
-//! So heavy functions together take one part in `HEAVY_REST + 1` of a shard's apply. The rest is
-//! for other work: without other work since the last heavy call began, a door does not stay closed,
-//! and after a while without other work several heavy calls may be inside. The time of a call is
-//! charged wherever the call ran, so calls that passed as light, or whose client went away, are
-//! paid back too.
+//! Together, heavy functions therefore use one part in `HEAVY_REST + 1` of a shard's apply time,
+//! leaving the remainder for other work. If no other work has arrived since the last heavy call
+//! began, the gate reopens immediately, and after a longer idle period it admits several heavy
+//! calls concurrently. A call's duration is charged wherever it ran, even if it was admitted as
+//! light or its client disconnected.
 //!
-//! Promises bounded memory, and that a caller with many waiting calls holds up another caller's
-//! heavy call by one call. Leaves out the calls that were under way when their function turned
-//! heavy: nothing bounded them. Time is passed in; `control.rs` does the waiting.
+//! Guarantees bounded memory, and that a caller with many queued calls delays another caller's
+//! heavy call by only one call. Out of scope: limiting calls that were in flight when their
+//! function became heavy. The time is passed in; `control.rs` does the waiting.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,35 +28,35 @@ use aspen_core::ids::{Caller, ComponentRef, Fuel, Owner, ShardId};
 use tokio::time::Instant;
 
 use super::costs::Costs;
-use super::door::Door;
+use super::gate::Gate;
 use crate::limits::{HEAVY_FUEL, HEAVY_TIME, WAITING_MAX, WAITING_OF_CALLER_MAX};
 
 /// The threads that a call runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Executor {
-    /// The shard of the call's key.
+    /// The shard that owns the call's key.
     pub shard: ShardId,
-    /// True for the background threads, which all shards share; false for the shard's apply.
+    /// True for the background threads, which all shards share; false for the shard's apply loop.
     pub is_background: bool,
 }
 
 impl Executor {
-    /// Apply of this shard.
+    /// The apply loop of this shard.
     pub const fn apply(shard: ShardId) -> Executor {
         Executor { shard, is_background: false }
     }
 
-    /// The background threads, for a key of this shard.
+    /// The background threads, for a key in this shard.
     pub const fn background(shard: ShardId) -> Executor {
         Executor { shard, is_background: true }
     }
 
-    fn door(self) -> Option<ShardId> {
+    fn gate(self) -> Option<ShardId> {
         (!self.is_background).then_some(self.shard)
     }
 }
 
-/// A call that wants to run.
+/// A call that requests admission.
 #[derive(Clone, Copy)]
 pub struct Arrival<'a> {
     pub caller: Caller,
@@ -67,36 +66,36 @@ pub struct Arrival<'a> {
     pub function: &'a str,
 }
 
-/// The place of a waiting call in the queue: the call's round, and a number of its own.
+/// A call's position in the queue: its round and a unique sequence number.
 pub type QueuePlace = (u64, u64);
 
-/// The decision about a call that arrives.
+/// The admission decision for an incoming call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// The call runs, and need not say when it is over.
+    /// The call runs and does not need to report completion.
     Light,
-    /// The call runs, and [`Rules::leave`] follows.
+    /// The call runs and must be followed by [`Rules::leave`].
     Inside,
-    /// The call waits until [`Rules::admit`] names its place.
+    /// The call waits until [`Rules::admit`] returns its position.
     Waits(QueuePlace),
-    /// Too many calls wait.
+    /// The queue is full.
     Full,
 }
 
-/// The doors of a node, and the calls that wait before the doors.
+/// A node's gates and the calls queued at them.
 pub struct Rules {
-    node: Door,
-    /// The door of each shard's apply, and of the background threads.
-    doors: BTreeMap<Option<ShardId>, Door>,
+    node: Gate,
+    /// One gate for each shard's apply loop, and one for the background threads.
+    gates: BTreeMap<Option<ShardId>, Gate>,
     costs: Costs,
     waiting: BTreeMap<QueuePlace, WaitingCall>,
-    /// For each caller with waiting calls: the round of the last one, and how many wait.
+    /// For each caller with queued calls: the round of its last call and the number queued.
     callers: BTreeMap<Caller, (u64, usize)>,
-    /// The number of waiting calls of each owner.
+    /// The number of queued calls per owner.
     held: Ledger,
-    /// The round that was admitted last.
+    /// The most recently admitted round.
     round: u64,
-    /// The number of calls that have waited.
+    /// The total number of calls queued so far.
     numbers: u64,
 }
 
@@ -111,12 +110,12 @@ struct WaitingCall {
 impl Rules {
     /// Rules for a node that runs at most `lanes` heavy calls at a time.
     pub fn new(lanes: usize) -> Self {
-        let node = Door::new(lanes);
-        let (doors, waiting, callers, held) = Default::default();
-        Self { node, doors, costs: Costs::default(), waiting, callers, held, round: 0, numbers: 0 }
+        let node = Gate::new(lanes);
+        let (gates, waiting, callers, held) = Default::default();
+        Self { node, gates, costs: Costs::default(), waiting, callers, held, round: 0, numbers: 0 }
     }
 
-    /// Decides about a call that wants to run.
+    /// Decides whether to admit, queue or reject a call.
     pub fn arrive(&mut self, now: Instant, call: &Arrival) -> Admission {
         if self.costs.is_light(call.component, call.function) {
             self.note_other(now, call.executor);
@@ -140,8 +139,8 @@ impl Rules {
         Admission::Waits(place)
     }
 
-    /// Admits waiting calls. Returns the place of each; with an executor, the call is inside and
-    /// [`Rules::leave`] follows. The calls wait no more.
+    /// Dequeues eligible calls and returns their positions. A call returned with an executor holds
+    /// a slot and must be followed by [`Rules::leave`].
     pub fn admit(&mut self, now: Instant) -> Vec<(QueuePlace, Option<Executor>)> {
         let mut admitted = vec![];
         let places: Vec<QueuePlace> = self.waiting.keys().copied().collect();
@@ -162,14 +161,14 @@ impl Rules {
         admitted
     }
 
-    /// Returns when a door opens by itself; `None` if no call waits.
+    /// Returns when a gate is next due to open, or `None` if the queue is empty.
     pub fn opens(&self, now: Instant) -> Option<Instant> {
-        let doors = self.doors.values().chain([&self.node]);
-        let next = doors.filter_map(|door| door.opens(now)).min();
+        let gates = self.gates.values().chain([&self.node]);
+        let next = gates.filter_map(|gate| gate.opens(now)).min();
         next.filter(|_| !self.waiting.is_empty())
     }
 
-    /// Takes a call out of the queue: its client has gone, or the call was admitted.
+    /// Dequeues a call because it was admitted or its client disconnected.
     pub fn cancel(&mut self, place: QueuePlace) {
         let Some(WaitingCall { caller, owner, .. }) = self.waiting.remove(&place) else { return };
         self.held.remove(owner, 1);
@@ -181,21 +180,21 @@ impl Rules {
         }
     }
 
-    /// Ends a call that was inside.
+    /// Releases the slot of a finished heavy call.
     pub fn leave(&mut self, executor: Executor) {
         self.node.inside -= 1;
-        self.door(executor.door()).inside -= 1;
+        self.gate(executor.gate()).inside -= 1;
     }
 
-    /// Notes other work than a heavy call. Work in the background waits for apply too.
+    /// Records work other than a heavy call. Background work also waits for the apply loop.
     pub fn note_other(&mut self, now: Instant, executor: Executor) {
         self.node.other = Some(now);
-        self.door(executor.door()).other = Some(now);
-        self.door(Some(executor.shard)).other = Some(now);
+        self.gate(executor.gate()).other = Some(now);
+        self.gate(Some(executor.shard)).other = Some(now);
     }
 
-    /// Notes a call, its time, and its fuel if it ran to an end; a call that was refused shows only
-    /// its time. Returns true if a waiting call may run because of it.
+    /// Records a call's duration and, if it ran to completion, its fuel usage. A rejected call has
+    /// only a duration. Returns true if this may unblock a queued call.
     pub fn note_run(
         &mut self,
         now: Instant,
@@ -204,11 +203,10 @@ impl Rules {
         took: Duration,
         fuel: Option<Fuel>,
     ) -> bool {
-        // Little fuel shows that the thread was held up: the function itself cannot have taken
-        // long.
+        // Low fuel usage means that the thread stalled, not that the function was slow.
         let is_heavy = took >= HEAVY_TIME && fuel.is_none_or(|fuel| fuel.get() > HEAVY_FUEL);
         if is_heavy {
-            self.door(executor.door()).charge(now, took);
+            self.gate(executor.gate()).charge(now, took);
             self.node.charge(now, took);
         } else if fuel.is_none() {
             return false;
@@ -218,17 +216,17 @@ impl Rules {
     }
 
     fn try_enter(&mut self, now: Instant, executor: Executor) -> bool {
-        let is_open = self.node.is_open(now) && self.door(executor.door()).is_open(now);
+        let is_open = self.node.is_open(now) && self.gate(executor.gate()).is_open(now);
         if is_open {
             self.node.enter(now);
-            self.door(executor.door()).enter(now);
+            self.gate(executor.gate()).enter(now);
         }
         is_open
     }
 
-    fn door(&mut self, of: Option<ShardId>) -> &mut Door {
+    fn gate(&mut self, of: Option<ShardId>) -> &mut Gate {
         let places = if of.is_some() { 1 } else { self.node.places };
-        self.doors.entry(of).or_insert_with(|| Door::new(places))
+        self.gates.entry(of).or_insert_with(|| Gate::new(places))
     }
 }
 

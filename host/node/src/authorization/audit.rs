@@ -1,13 +1,14 @@
-//! The audit log: changes of the cluster and refusals, as keys of the system group.
+//! The audit log: cluster changes and denied requests, stored as keys in the system group.
 //!
 //! ```text
-//! audit/change                        the last event and its number: each commit expects this value
-//! audit/change/00000000000000000007   an event; its commit removes the one that is 10,000 older
+//! audit/change                        the last event and its number; each commit checks this value
+//! audit/change/00000000000000000007   event N; its commit removes event N - 10,000
 //! ```
 //!
-//! No client and no function can write these keys. Promises that a change is in the log before the change is made, and that
-//! a refused client waits for no commit: refusals are written in the background, so those of the last second are lost with
-//! their node. The log begins with the access list: before that all clients have one key.
+//! Clients and functions cannot write these keys. Guarantees that a change is logged before it is
+//! made, and that a denied client never waits for a commit. Denials are written in the background,
+//! so a node failure loses those from the last second. Logging starts when the access list is
+//! created; until then, all clients share one key.
 
 use std::sync::{Arc, Weak};
 
@@ -50,14 +51,14 @@ pub async fn record_change(
     append(node, kind, std::slice::from_ref(&event), is_repeat).await
 }
 
-/// Notes a refusal for the log.
+/// Queues a denial for the audit log.
 pub fn note_refusal(node: &NodeContext, kind: AuditKind, from: Origin, what: &str) {
     if is_on(node) {
         node.audit_queue().add(kind, event(node, from, what));
     }
 }
 
-/// Writes refusals to the log, until the node is gone.
+/// Writes denials to the log until the node shuts down.
 pub async fn record_refusals(node: Weak<NodeContext>, waiting: Arc<AuditQueue>) {
     loop {
         for (kind, events) in waiting.take().await {
@@ -70,7 +71,7 @@ pub async fn record_refusals(node: Weak<NodeContext>, waiting: Arc<AuditQueue>) 
     }
 }
 
-/// Returns the next events of a kind after the number `after`.
+/// Returns a page of events of one kind, starting after event number `after`.
 pub async fn page(node: &NodeContext, kind: AuditKind, after: u64) -> Result<Response, ErrorReply> {
     let start = event_key(kind, after.saturating_add(1)).into();
     let range = KeyRange { start, end: Some(event_key(kind, u64::MAX).into()) };
@@ -89,7 +90,7 @@ pub async fn page(node: &NodeContext, kind: AuditKind, after: u64) -> Result<Res
 fn event(node: &NodeContext, from: Origin, what: &str) -> AuditEvent {
     let principal = node.access().grants().find(from.id).and_then(|it| it.principal.get().cloned());
     let (what, rest) = what.split_at(what.floor_char_boundary(ACCESS_EVENT_BYTES_MAX));
-    // The text has words of a client, and is shown on a terminal.
+    // The string contains client input and will be displayed on a terminal.
     let mut what = what.replace(char::is_control, "?");
     if !rest.is_empty() {
         what += &format!("... ({})", fingerprint(rest.as_bytes()));
@@ -108,7 +109,7 @@ fn event(node: &NodeContext, from: Origin, what: &str) -> AuditEvent {
     }
 }
 
-/// Commits events, unless the last event of the log shows that they are a repeat.
+/// Commits events, unless the last logged event shows that they are duplicates.
 async fn append(
     node: &NodeContext,
     kind: AuditKind,

@@ -1,8 +1,9 @@
-//! Budgets: the work that a node does in a second for a client, and for the keys of a prefix.
+//! Budgets: limits on the work per second that a node performs for a client or a key prefix.
 //!
-//! The budget of a client is in the access list. Those of prefixes are a value of the system group. A request counts in full for
-//! each prefix of which it names a key or a range. Promises that a request without permission costs no prefix anything. Leaves
-//! out the keys that a function touches: a call counts by the reach of its function, and by the key that it is sent with.
+//! Client budgets are stored in the access list, and prefix budgets in the system group. A request
+//! is charged in full to every prefix in which it specifies a key or range. Guarantees that an
+//! unauthorized request is never charged to a prefix. Out of scope: the keys that a function
+//! accesses. A call is charged based on its function's key scope and its routing key.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -17,20 +18,20 @@ use crate::context::{Meter, NodeContext};
 use crate::limits::BUDGETS_MAX;
 use crate::system;
 
-/// The key of the budgets of prefixes in the system group.
+/// The system group key that stores the prefix budgets.
 pub const BUDGETS_KEY: &str = "budgets";
 
-/// Returns the meters of the prefixes that a request counts for.
+/// Returns the meters of the prefixes that a request is charged to.
 pub fn of_request(node: &NodeContext, request: &Request) -> Vec<Arc<Meter>> {
     node.budgets().meters(|prefix| names(request, prefix))
 }
 
-/// Returns the meters of the prefixes that a call counts for.
+/// Returns the meters of the prefixes that a call is charged to.
 pub fn of_call(node: &NodeContext, call: &Call) -> Vec<Arc<Meter>> {
     node.budgets().meters(|prefix| reaches(call, prefix))
 }
 
-/// Takes `units` from each meter, or from none.
+/// Deducts `units` from either all of the meters or none.
 pub async fn admit(meters: &[Arc<Meter>], units: u64) -> Result<(), ErrorReply> {
     for (taken, meter) in meters.iter().enumerate() {
         let refund = |_: &ErrorReply| meters[..taken].iter().for_each(|it| it.refund(units));
@@ -58,22 +59,22 @@ pub async fn set(
             Ok(before != units)
         }
     };
-    // An old copy might show that nothing is to do.
+    // A stale copy could make the change look like a no-op.
     system::caught_up(node).await?;
     let changed = system::update(node, BUDGETS_KEY, change).await?;
     node.budgets().set(changed.epoch, changed.value);
     Ok(Response::Budgets(node.budgets().usage()))
 }
 
-/// Takes over the budgets that the state of the system group has.
+/// Loads the budgets from the system group's state.
 pub fn look(node: &NodeContext) {
     if let Ok(Some(stored)) = system::stored(node, BUDGETS_KEY) {
         node.budgets().set(stored.epoch, stored.value);
     }
 }
 
-/// Returns true if a call counts for a prefix. A caller chooses the key freely, and needs no
-/// permission for it, so the key scope decides where there is one.
+/// Returns true if a call is charged to a prefix. The caller can choose any key without needing
+/// permission for it, so the key scope, if any, takes precedence.
 fn reaches(call: &Call, prefix: &Pattern) -> bool {
     let has_key = call.key.as_bytes().starts_with(prefix.begin());
     call.scope.keys.as_ref().map_or(has_key, |scope| {
@@ -81,7 +82,7 @@ fn reaches(call: &Call, prefix: &Pattern) -> bool {
     })
 }
 
-/// Returns true if a request names a key of the prefix, or a range inside of the prefix.
+/// Returns true if a request specifies a key or range within the prefix.
 fn names(request: &Request, prefix: &Pattern) -> bool {
     let has = |key: &Key| key.as_bytes().starts_with(prefix.begin());
     let covers = |range: &KeyRange| {
@@ -100,15 +101,16 @@ fn names(request: &Request, prefix: &Pattern) -> bool {
         Request::Get { keys, .. } => keys.iter().any(has),
         Request::Scan(scan) => covers(&scan.range),
         Request::Changes(changes) => covers(&changes.range),
-        Request::OpenView { range, .. } | Request::OpenPast { range, .. } => covers(range),
+        Request::OpenView { range, .. } | Request::OpenHistorical { range, .. } => covers(range),
         Request::Write { command: Command::Transact(transact), .. }
-        | Request::Across { transact, .. } => {
+        | Request::CrossShard { transact, .. } => {
             transact.reads.iter().any(reads) || transact.operations().any(touches)
         }
-        Request::Write { command: Command::Call(call), .. } | Request::CallAcross { call, .. } => {
-            reaches(call, prefix)
+        Request::Write { command: Command::Call(call), .. }
+        | Request::CrossShardCall { call, .. } => reaches(call, prefix),
+        Request::Query(query) | Request::QueryHistorical { query, .. } => {
+            reaches(&query.call, prefix)
         }
-        Request::Query(query) | Request::QueryPast { query, .. } => reaches(&query.call, prefix),
         _ => false,
     }
 }

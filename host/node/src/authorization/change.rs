@@ -1,10 +1,11 @@
 //! Reading and changing the access list, on any node.
 //!
-//! Promises that a change which is answered is in force: every node that serves clients serves them by the new list, and no
-//! request runs with permissions that were taken away.
+//! Guarantees that an acknowledged change is in effect: every node that serves clients enforces the
+//! new list, and no request is running with revoked permissions.
 //!
-//! The first list takes nothing from anybody: whoever could do everything is an administrator. The first change of that list
-//! waits until all nodes know that there is a list, for one that never heard of it lets in the clients of its folder.
+//! The initial list revokes nothing: every client that had full access becomes an administrator.
+//! The first change to it waits until all nodes know that a list exists, because a node that is
+//! unaware of it admits the clients configured in its directory.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +25,7 @@ use crate::limits::{ACCESS_AGE_MARGIN, ACCESS_AGE_MAX, ASK_AGAIN, MAP_ASK_WAIT};
 use crate::placement::look_at_map;
 use crate::system;
 
-/// Returns the access list; to a client that is no administrator its own part.
+/// Returns the access list. Non-administrators see only their own part.
 pub async fn list(node: &NodeContext, from: PeerId, grant: &Grant) -> Result<Response, ErrorReply> {
     let found = system::latest::<AccessList>(node, ACCESS_KEY).await?;
     let (epoch, mut list) = (found.epoch, found.value);
@@ -42,7 +43,7 @@ pub async fn policy(node: &NodeContext) -> Result<Response, ErrorReply> {
     Ok(Response::Policy(Box::new(Policy::new(list, budgets))))
 }
 
-/// Changes the access list, and waits until the change is in force.
+/// Changes the access list and waits for the change to take effect.
 pub async fn change(
     node: &NodeContext,
     from: PeerId,
@@ -50,8 +51,8 @@ pub async fn change(
 ) -> Result<Response, ErrorReply> {
     let (by, now) = (Caller::new(*from.as_bytes()), Timestamp::new(node.clock().now_ms()));
     if node.access().grants().epoch() == 0 {
-        // A change that is refused begins no list.
-        AccessList::founded(founders(node, from)).change(change, by, now).map_err(refusal)?;
+        // A rejected change must not create the list.
+        AccessList::founded(initial_admins(node, from)).change(change, by, now).map_err(refusal)?;
     }
     begin_list(node, from).await?;
     let is_wider = AtomicBool::new(false);
@@ -64,24 +65,25 @@ pub async fn change(
     let epoch = system::update(node, ACCESS_KEY, make).await?.epoch;
     look_at_list(node);
     let limit = match is_wider.into_inner() {
-        // New permissions harm nobody where they are not known yet.
+        // It is harmless if some nodes learn of new permissions late.
         true => MAP_ASK_WAIT,
-        // If nothing changed, the change may be a repeat of one whose answer was lost.
+        // If nothing changed, this may be a retry of a change whose response was lost.
         false => ACCESS_AGE_MAX + ACCESS_AGE_MARGIN,
     };
     let silent = wait_for_nodes(node, epoch, limit).await;
     Ok(Response::AccessChanged { epoch, silent })
 }
 
-/// Makes sure that there is a list, and that all nodes know so.
+/// Ensures that the list exists and that all nodes know about it.
 async fn begin_list(node: &NodeContext, from: PeerId) -> Result<(), ErrorReply> {
     let must_answer = async |epoch| {
         let Some(silent) = wait_for_nodes(node, epoch, MAP_ASK_WAIT).await.pop() else {
             return Ok(());
         };
         let reason = format!(
-            "the first change of the access list needs all nodes, and {silent} does not answer as this version \
-             does: start the node, with a newer program if it has an older one, or remove it from the cluster"
+            "the first change of the access list needs all nodes, and {silent} does not answer as \
+             this version does: start the node, with a newer binary if it has an older one, or \
+             remove it from the cluster"
         );
         Err(ErrorReply::Unavailable { reason })
     };
@@ -91,7 +93,7 @@ async fn begin_list(node: &NodeContext, from: PeerId) -> Result<(), ErrorReply> 
         let found = |list: &mut AccessList| {
             let is_new = *list == AccessList::default();
             if is_new {
-                *list = AccessList::founded(founders(node, from));
+                *list = AccessList::founded(initial_admins(node, from));
             }
             Ok(is_new)
         };
@@ -100,17 +102,18 @@ async fn begin_list(node: &NodeContext, from: PeerId) -> Result<(), ErrorReply> 
     if epoch == 1 { must_answer(1).await } else { Ok(()) }
 }
 
-/// Returns the keys that could do everything before there was a list.
-fn founders(node: &NodeContext, from: PeerId) -> BTreeSet<Caller> {
+/// Returns the keys that had full access before the list existed.
+fn initial_admins(node: &NodeContext, from: PeerId) -> BTreeSet<Caller> {
     let asks = Some(from).filter(|from| !node.access().is_trusted(*from));
     let keys = node.opener().identity.clients.iter().copied().chain(asks);
     keys.map(|key| Caller::new(*key.as_bytes())).collect()
 }
 
-/// Waits until every node serves clients by the list of `epoch`, or for `limit`; returns the nodes that did not say so.
+/// Waits up to `limit` for every node to enforce the list from `epoch`. Returns the nodes that did
+/// not confirm.
 async fn wait_for_nodes(node: &NodeContext, epoch: u64, limit: Duration) -> Vec<NodeId> {
     let until = Instant::now() + limit;
-    // The map is then as new as the list: it has every node that may have seen none.
+    // The map is then as recent as the list, so it includes every node that may have seen no list.
     while !is_settled(node, epoch).await {
         if Instant::now() >= until {
             return vec![node.id()];

@@ -1,7 +1,7 @@
 //! This node's copy of the access list.
 //!
-//! The list is a value of the system group ([`crate::system`]). Promises that the node says it serves by a list only when no
-//! request runs any more that began with other permissions.
+//! The list is stored in the system group ([`crate::system`]). Guarantees that the node reports a
+//! list as enforced only after all requests that started with different permissions have finished.
 
 use std::sync::Weak;
 
@@ -13,14 +13,14 @@ use crate::context::NodeContext;
 use crate::limits::{ACCESS_SETTLE_WAIT, SERVED_AGAIN};
 use crate::system::{self, SystemValue, stored};
 
-/// Begins with the list that the node has on its disk, or with the knowledge that there was none.
+/// Initializes the copy from the list on disk, or from the record that no list existed.
 pub fn begin(node: &NodeContext) {
     if look_at_list(node) && node.access().grants().epoch() == 0 && mark::exists(node) {
         node.access().grants().note_known(Instant::now());
     }
 }
 
-/// Keeps the copy equal to the system group's state.
+/// Keeps the copy in sync with the system group's state.
 pub async fn follow(node: Weak<NodeContext>) {
     let look = |node: &NodeContext| {
         look_at_list(node);
@@ -29,8 +29,8 @@ pub async fn follow(node: Weak<NodeContext>) {
     system::follow(node, look).await;
 }
 
-/// Takes over the list that the state has, if it is newer than the copy. Returns false if the list cannot be read: nobody may
-/// take that for no list.
+/// Loads the stored list if it is newer than the copy. Returns false if the list is unreadable,
+/// which callers must not treat as the absence of a list.
 pub fn look_at_list(node: &NodeContext) -> bool {
     let found = stored(node, ACCESS_KEY);
     if let Ok(Some(SystemValue { epoch, value })) = &found {
@@ -39,14 +39,14 @@ pub fn look_at_list(node: &NodeContext) -> bool {
     found.inspect_err(|fault| tracing::error!("the access list cannot be read: {fault}")).is_ok()
 }
 
-/// Returns true if this node serves clients by the list of `epoch`, or of a later one, alone; waits a moment for that.
+/// Waits briefly until this node uses only the list from `epoch` or later. Returns true if it does.
 pub async fn is_settled(node: &NodeContext, epoch: u64) -> bool {
     let until = Instant::now() + ACCESS_SETTLE_WAIT;
     loop {
         look_at_list(node);
         let is_settled = node.access().grants().are_settled(epoch);
         if is_settled && epoch > 0 {
-            // Whoever renews the copy may be about to write the file.
+            // A task that is refreshing the copy may be about to write the file.
             let renewing = node.access().grants().renewing.lock();
             let Ok(_renewing) = timeout(ACCESS_SETTLE_WAIT, renewing).await else { return false };
             let removed = mark::remove(node);

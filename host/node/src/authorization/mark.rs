@@ -1,14 +1,16 @@
-//! A file in the node's folder that says: when the node asked last, the cluster had no access list.
+//! A marker file in the node's directory, recording that the cluster had no access list when the
+//! node last checked.
 //!
-//! With the file a node serves clients from its start on. Without it the node asks the system group first, for the cluster may
-//! have got a list while the node was down. Promises that a node which says that it knows a list has no such file any more. No
-//! client loses a permission before every node has said so (`change.rs`).
+//! If the file exists, the node serves clients as soon as it starts. Otherwise it first queries the
+//! system group, because a list may have been created while it was down. Guarantees that a node
+//! removes the file before acknowledging a list. No permission is revoked until every node has
+//! acknowledged one (`change.rs`).
 
 use std::path::PathBuf;
 
 use crate::context::NodeContext;
-use crate::error::FolderError;
-use crate::folder::{remove_file, replace};
+use crate::directory::{remove_file, replace};
+use crate::error::DirectoryError;
 
 const TEXT: &str = "The cluster had no access list when this node asked last.\n";
 
@@ -16,17 +18,17 @@ fn path(node: &NodeContext) -> PathBuf {
     node.opener().states.join("no-access-list")
 }
 
-/// Returns true if the file is there.
+/// Returns true if the file exists.
 pub fn exists(node: &NodeContext) -> bool {
     path(node).exists()
 }
 
 /// Writes the file.
-pub fn write(node: &NodeContext) -> Result<(), FolderError> {
+pub fn write(node: &NodeContext) -> Result<(), DirectoryError> {
     if exists(node) { Ok(()) } else { replace(&path(node), TEXT.as_bytes()) }
 }
 
-/// Removes the file, durably; also if an earlier try has removed it.
-pub fn remove(node: &NodeContext) -> Result<(), FolderError> {
+/// Durably removes the file, even if an earlier attempt already unlinked it.
+pub fn remove(node: &NodeContext) -> Result<(), DirectoryError> {
     remove_file(&path(node))
 }

@@ -1,8 +1,9 @@
-//! Signed components: the signatures of each name, and the check before a name gets a component.
+//! Signed components: stores each alias's signatures and checks them before the alias is assigned.
 //!
-//! Signatures are values of the system group, so a rollback needs no file. Promises that a name which a role may sign
-//! gets no component, by upload, alias or canary, without the signature of a principal that may sign the name at that
-//! time. Leaves out the components that the name has already: they go on.
+//! Signatures are stored in the system group, so a rollback needs no file. Guarantees that if any
+//! role may sign an alias, assigning a component to it (by upload, alias change or canary) requires
+//! a signature from a currently authorized principal. Out of scope: components already assigned to
+//! the alias, which continue to run.
 
 use aspen_core::access::{Permission, Signature};
 use aspen_core::ids::{ComponentHash, Name, Timestamp};
@@ -14,7 +15,8 @@ use aspen_net::PeerId;
 use crate::context::NodeContext;
 use crate::system;
 
-/// Keeps a signature, if a publisher of the name made it. A name that demands no signature keeps none.
+/// Stores a signature if it is from a publisher of the alias. Nothing is stored for an alias that
+/// does not require signatures.
 pub async fn add_signature(
     node: &NodeContext,
     name: &Name,
@@ -39,10 +41,10 @@ pub async fn add_signature(
     Ok(Response::SignatureAdded)
 }
 
-/// Fails if a command gives a name a component without the signature that the name demands.
+/// Fails if a command assigns a component to an alias without the required signature.
 pub async fn check_signature(node: &NodeContext, command: &Command) -> Result<(), ErrorReply> {
     let (name, component) = match command {
-        // The guard spares other names the hash.
+        // The guard avoids computing the hash for other aliases.
         Command::Upload(Upload { name, bytes }) if demands_signature(node, name) => {
             (name, ComponentHash::of(bytes))
         }
@@ -63,7 +65,7 @@ fn demands_signature(node: &NodeContext, name: &Name) -> bool {
     node.access().grants().read(|list| list.demands_signature(name))
 }
 
-/// Fails unless one of the signatures is by a principal that may sign the name now.
+/// Fails unless one of the signatures is from a principal currently allowed to sign the alias.
 fn must_have_publisher(
     node: &NodeContext,
     name: &Name,

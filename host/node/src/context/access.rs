@@ -1,18 +1,17 @@
 //! The lists of the nodes and clients that may talk to this node.
 //!
-//! Nodes may talk to this node if the placement map has them (replicated), or, until there is a
-//! map, if they were named when the folder was made. Clients may if the access list has their keys (`grants.rs`).
-//! Promises that nobody else gets in, and that the refusal says so. Leaves out the permissions that a request needs
-//! (`authorization`): nodes may do everything.
+//! A node may connect if it is in the replicated placement map or, until a map exists, if it was
+//! listed when the directory was created. A client may connect if its key is in the access list
+//! (`grants.rs`). Guarantees that all other peers are explicitly rejected. Out of scope:
+//! per-request permissions (`authorization`); nodes have full access.
 //!
-//! A member is its key, wherever it is reached. The lists say where: at the address of the latest map, or
-//! at a newer one that the member itself has told.
+//! A member is identified by its key. Its address comes from the latest map, unless the member has
+//! reported a newer one.
 //!
-//! A replica that is behind does not know the members that came later, and one of those may be the
-//! leader that the replica needs to catch up: Raft itself takes entries from leaders that it does
-//! not know (Ongaro 2014, section 4.1). So before a node refuses a stranger for good, it asks the
-//! members that it knows for their map (`placement/members.rs`), and believes the latest answer
-//! until its own map is as new.
+//! A lagging replica does not know about newer members, one of which may be the leader it needs to
+//! catch up from. Raft itself accepts entries from unknown leaders (Ongaro 2014, section 4.1).
+//! Before permanently rejecting an unknown peer, a node therefore requests the map from known
+//! members (`placement/members.rs`) and uses the newest response until its own map catches up.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -22,24 +21,24 @@ use aspen_net::{Address, PeerAddr, PeerId, Purpose};
 use tokio::sync::Notify;
 
 use super::grants::Grants;
-use crate::folder::Identity;
+use crate::directory::Identity;
 use crate::peer::{PlacementMap, parse_address};
 
 /// The key of the ticket in the directory of each node that ever joined.
 pub type Operators = BTreeMap<NodeId, Caller>;
 
-/// Returns the text with which members refuse the ticket of a removed node.
+/// Returns the error message for the ticket of a removed node.
 pub fn removal_notice(node: NodeId) -> String {
     format!("this is the ticket of node {node}, which was removed from the cluster")
 }
 
-/// The lists, as of now.
+/// The current access lists.
 pub struct Access {
     /// The address of this node, which may be newer than that of the map.
     own: PeerAddr,
-    founders: Members,
+    initial_members: Members,
     grants: Grants,
-    /// The key of an operator who has the node's disk: an administrator of this node alone.
+    /// The key of an operator with disk access, who administers only this node.
     rescuer: Option<PeerId>,
     /// The key of the ticket in this node's own directory.
     own_operator: Option<PeerId>,
@@ -47,11 +46,11 @@ pub struct Access {
     operators: RwLock<BTreeMap<PeerId, (NodeId, bool)>>,
     members: RwLock<MemberLists>,
     members_changed: Notify,
-    /// An unknown node wants to get in.
-    stranger: Arc<Notify>,
+    /// Signaled when an unknown node tries to connect.
+    outsider: Arc<Notify>,
 }
 
-/// The members by the map of some epoch.
+/// The membership at a given map epoch.
 #[derive(Clone, Default)]
 pub struct Members {
     epoch: u64,
@@ -60,23 +59,23 @@ pub struct Members {
 
 #[derive(Default)]
 struct MemberLists {
-    /// The members by this node's copy of the map.
+    /// The members according to the local map.
     own: Members,
-    /// The members that another member has told.
-    told: Members,
-    /// The members that answer at another address than the map's.
+    /// The membership reported by another member.
+    reported: Members,
+    /// Members whose address differs from the one in the map.
     moved: BTreeMap<PeerId, Move>,
 }
 
 /// A member that has moved.
 struct Move {
-    /// The address of the map at that time: with another one the map is newer.
+    /// The address in the map at the time of the move. A map with a different one is newer.
     from: Address,
     to: Address,
 }
 
 impl Members {
-    /// The members at `addresses`, from before any map.
+    /// Creates the initial membership from `addresses`, before a map exists.
     pub fn at(addresses: impl IntoIterator<Item = PeerAddr>) -> Self {
         Self { epoch: 0, addresses: addresses.into_iter().collect() }
     }
@@ -95,22 +94,22 @@ impl From<&PlacementMap> for Members {
 }
 
 impl Access {
-    /// The lists that the folder gives.
+    /// Creates the lists from the node's stored identity.
     pub fn new(identity: &Identity) -> Self {
-        let founders = Members::at(identity.peers.iter().cloned());
+        let initial_members = Members::at(identity.peers.iter().cloned());
         let (grants, rescuer) = (Grants::new(identity.clients.iter().copied()), identity.rescuer);
-        let (own, members, stranger) = (identity.address, RwLock::default(), Default::default());
+        let (own, members, outsider) = (identity.address, RwLock::default(), Default::default());
         let (own_operator, (operators, members_changed)) = (identity.operator, Default::default());
         Self {
             own,
-            founders,
+            initial_members,
             grants,
             rescuer,
             own_operator,
             operators,
             members,
             members_changed,
-            stranger,
+            outsider,
         }
     }
 
@@ -133,7 +132,7 @@ impl Access {
         self.current(|members| members.find(key).is_some())
     }
 
-    /// Replaces the members that this node's own map gives.
+    /// Replaces the membership derived from the local map.
     pub fn set_members(&self, members: Members) {
         let mut lists = self.members.write().expect("no panic while the lock is held");
         lists.own = members;
@@ -141,11 +140,11 @@ impl Access {
         self.members_changed.notify_waiters();
     }
 
-    /// Takes the members that another member names, if they are the latest.
-    pub fn told(&self, members: Members) {
+    /// Adopts the membership reported by another member, if it is the latest.
+    pub fn reported(&self, members: Members) {
         let mut lists = self.members.write().expect("no panic while the lock is held");
-        if members.epoch > lists.told.epoch {
-            lists.told = members;
+        if members.epoch > lists.reported.epoch {
+            lists.reported = members;
             self.forget_moves(&mut lists);
             self.members_changed.notify_waiters();
         }
@@ -171,12 +170,13 @@ impl Access {
     }
 
     fn latest<'a>(&'a self, lists: &'a MemberLists) -> &'a Members {
-        let latest = if lists.told.epoch > lists.own.epoch { &lists.told } else { &lists.own };
-        // Once the map has told the members, founders that left are strangers.
-        if latest.addresses.is_empty() { &self.founders } else { latest }
+        let latest =
+            if lists.reported.epoch > lists.own.epoch { &lists.reported } else { &lists.own };
+        // Once a map defines the membership, removed bootstrap nodes lose access.
+        if latest.addresses.is_empty() { &self.initial_members } else { latest }
     }
 
-    /// Notes that a member is reached at `at`, as the member itself has said.
+    /// Records `at` as a member's self-reported address.
     pub fn note_address(&self, at: PeerAddr) {
         let mut lists = self.members.write().expect("no panic while the lock is held");
         let Some(from) = self.latest(&lists).find(at.id).map(|known| known.addr) else { return };
@@ -186,8 +186,8 @@ impl Access {
         };
     }
 
-    /// Returns a peer with the address at which it is reached now. An address in a membership of Raft, or
-    /// in an answer, may be an old one.
+    /// Returns a peer with its current address. Addresses in a Raft membership or a response may be
+    /// stale.
     pub fn present(&self, peer: &PeerAddr) -> PeerAddr {
         if peer.id == self.own.id {
             return self.own;
@@ -198,9 +198,9 @@ impl Access {
         moved.map_or(*known, |moved| PeerAddr { addr: moved.to, ..*known })
     }
 
-    /// Returns a signal that is given whenever a node was refused.
+    /// Returns a signal that fires whenever a node is rejected.
     pub fn refused(&self) -> Arc<Notify> {
-        self.stranger.clone()
+        self.outsider.clone()
     }
 
     /// Returns this node's copy of the clients' permissions.
@@ -208,16 +208,16 @@ impl Access {
         &self.grants
     }
 
-    /// Returns true for a key that may do everything, whatever the access list says: that of a node, or of an operator
-    /// who has a member's disk.
+    /// Returns true if the key has full access regardless of the access list: it belongs to a node
+    /// or to an operator with access to a member's disk.
     pub fn is_trusted(&self, from: PeerId) -> bool {
         let is_local =
             from == self.own.id || [self.rescuer, self.own_operator].contains(&Some(from));
         is_local || self.is_member(from) || self.operated_by(from).is_some_and(|(_, is_in)| is_in)
     }
 
-    /// Waits until a peer must disconnect, because its permissions change or it is no member any
-    /// more. It may connect again.
+    /// Waits until a peer must disconnect because its permissions changed or it is no longer a
+    /// member. It may reconnect.
     pub async fn dismissed(&self, from: PeerId, purpose: Purpose) {
         let lasts = || match purpose {
             Purpose::Client => self.is_trusted(from),
@@ -247,7 +247,7 @@ impl Access {
             }),
             Purpose::Raft | Purpose::Snapshot if self.is_member(from) => Ok(()),
             Purpose::Raft | Purpose::Snapshot => {
-                self.stranger.notify_one();
+                self.outsider.notify_one();
                 Err(format!("key {from} is not a node of this cluster"))
             }
         }
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn member_is_at_the_address_that_it_told_last_until_the_map_has_another() {
+    fn member_is_at_the_address_that_it_reported_last_until_the_map_has_another() {
         let own = PeerAddr { id: PeerId::from_bytes([8; 32]), ..at(1) };
         let access = Access::new(&Identity::new(1, NodeId::new(2), 1, own));
         assert_eq!(access.present(&PeerAddr { addr: at(9).addr, ..own }), own);
@@ -279,13 +279,13 @@ mod tests {
         assert_eq!(access.present(&at(9)), at(2));
         access.note_address(at(3));
         assert_eq!(access.present(&at(9)), at(3));
-        // A newer map that is about something else.
+        // A newer map with an unrelated change.
         access.set_members(map(2, 2));
         assert_eq!(access.present(&at(2)), at(3));
         access.set_members(map(3, 4));
         assert_eq!(access.present(&at(2)), at(4));
-        // Of this node's map and the map that a member tells, the newer one counts.
-        access.told(map(5, 6));
+        // The newer of the local map and the reported map wins.
+        access.reported(map(5, 6));
         assert_eq!(access.present(&at(2)), at(6));
         access.set_members(map(6, 7));
         assert_eq!(access.present(&at(2)), at(7));

@@ -1,10 +1,9 @@
-//! The transactions across shards that this node drives, and whether it may begin more.
+//! Tracks the cross-shard transactions that this node drives, and gates new ones.
 //!
-//! Promises that an attempt is known here from before its first message until its last, and that
-//! while a shard is held, no attempt that the shard coordinates begins. So the shards have no locks
-//! once the attempts that had begun are over. A hold ends by itself. A hold is a courtesy, not a
-//! promise to others: an attempt of another node that took itself for the leader begins
-//! nevertheless.
+//! Guarantees that an attempt is tracked from its first message to its last, and that a held shard
+//! coordinates no new attempts. The shards therefore have no locks once in-flight attempts finish.
+//! Holds expire automatically and are best effort: another node that believes it is the leader can
+//! still start an attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,11 +13,11 @@ use aspen_core::ids::{ShardId, TxnId, ViewId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The attempts of this node.
+/// This node's transaction attempts.
 #[derive(Default)]
 pub struct Attempts {
     inner: Mutex<Inner>,
-    /// An attempt or a hold is over.
+    /// Signaled when an attempt or a hold ends.
     changed: Notify,
 }
 
@@ -27,11 +26,11 @@ struct Inner {
     attempts: BTreeSet<TxnId>,
     /// Committed everywhere: the coordinator's shard may forget them.
     done: BTreeMap<ShardId, Vec<TxnId>>,
-    /// Shards that coordinate nothing new: for which view, and until when.
+    /// Shards blocked from coordinating new attempts, each with its view and expiration time.
     held: BTreeMap<ShardId, (ViewId, Instant)>,
 }
 
-/// Takes an attempt out of [`Attempts`] at its end, however it ends.
+/// Removes an attempt from [`Attempts`] on drop.
 pub struct AttemptGuard {
     attempts: Arc<Attempts>,
     pub txn: TxnId,
@@ -53,17 +52,17 @@ impl Attempts {
             let Some(until) = self.try_begin(txn) else {
                 return AttemptGuard { attempts: self.clone(), txn };
             };
-            // After the time and after a change alike, the next try finds out.
+            // Check again after either a timeout or a change.
             let _ = tokio::time::timeout(left(until), changed).await;
         }
     }
 
-    /// Returns true if an attempt is under way.
+    /// Returns true if an attempt is in flight.
     pub fn has(&self, txn: &TxnId) -> bool {
         self.inner().attempts.contains(txn)
     }
 
-    /// Notes an attempt, unless its shard is held; then returns until when.
+    /// Registers an attempt, or returns the hold's expiration time if its shard is held.
     fn try_begin(&self, txn: TxnId) -> Option<Instant> {
         let mut inner = self.inner();
         let until = inner.held.get(&txn.coordinator).map(|(_, until)| *until);
@@ -74,7 +73,7 @@ impl Attempts {
         None
     }
 
-    /// Notes that every shard has done the decision about a transaction.
+    /// Records that every shard has applied a transaction's decision.
     pub fn note_done(&self, txn: TxnId) {
         self.inner().done.entry(txn.coordinator).or_default().push(txn);
     }
@@ -84,8 +83,8 @@ impl Attempts {
         self.inner().done.remove(&shard).unwrap_or_default()
     }
 
-    /// Lets `shard` coordinate nothing new until `until`. Waits until the attempts that the shard
-    /// coordinates are over, but not longer than until `patience`.
+    /// Blocks `shard` from coordinating new attempts until `until`. Waits for its in-flight
+    /// attempts to finish, with `patience` as the deadline.
     pub async fn hold(&self, shard: ShardId, view: ViewId, until: Instant, patience: Instant) {
         self.inner().held.insert(shard, (view, until));
         loop {
@@ -97,7 +96,7 @@ impl Attempts {
         }
     }
 
-    /// Ends a hold.
+    /// Releases a hold.
     pub fn release(&self, shard: ShardId, view: ViewId) {
         let mut inner = self.inner();
         if inner.held.get(&shard).is_some_and(|(of, _)| *of == view) {

@@ -1,6 +1,7 @@
-//! Events that wait to be written to the audit log.
+//! Events waiting to be written to the audit log.
 //!
-//! Promises bounded memory, and that every refusal is counted. Leaves out the log (`authorization/audit.rs`).
+//! Guarantees that memory is bounded and every rejection is counted. Out of scope: the log itself
+//! (`authorization/audit.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,12 +16,12 @@ use crate::limits::AUDIT_WAITING_MAX;
 pub struct AuditQueue {
     events: Mutex<BTreeMap<AuditKind, Vec<AuditEvent>>>,
     added: Notify,
-    /// For each kind; held while events are committed, for commits at the same time conflict with each other.
+    /// One lock per kind, held while committing events because concurrent commits conflict.
     pub turns: [tokio::sync::Mutex<()>; AuditKind::ALL.len()],
 }
 
 impl AuditQueue {
-    /// Adds a refusal, or counts it with an equal one.
+    /// Adds a rejection, or increments the count of an identical one.
     pub fn add(&self, kind: AuditKind, mut event: AuditEvent) {
         let mut all = self.events.lock().expect("no panic while the lock is held");
         let events = all.entry(kind).or_default();
@@ -35,7 +36,7 @@ impl AuditQueue {
         self.added.notify_one();
     }
 
-    /// Waits until a refusal was added, and takes all.
+    /// Waits for a rejection, then drains the queue.
     pub async fn take(&self) -> BTreeMap<AuditKind, Vec<AuditEvent>> {
         self.added.notified().await;
         std::mem::take(&mut self.events.lock().expect("no panic while the lock is held"))
@@ -47,18 +48,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn flood_of_strangers_is_counted_and_displaces_no_denial() {
+    async fn flood_of_unknown_keys_is_counted_and_displaces_no_denial() {
         let event = |by: u32| {
             let (time, node, from, what) = Default::default();
             AuditEvent { time, node, by: by.to_string(), from, what, count: 1 }
         };
         let waiting = AuditQueue::default();
-        (0..1000).chain([0]).for_each(|by| waiting.add(AuditKind::Stranger, event(by)));
+        (0..1000).chain([0]).for_each(|by| waiting.add(AuditKind::Unauthenticated, event(by)));
         waiting.add(AuditKind::Denial, event(7));
         let all = waiting.take().await;
-        let strangers = &all[&AuditKind::Stranger];
-        assert_eq!((strangers.len(), strangers[0].count), (AUDIT_WAITING_MAX + 1, 2));
-        assert_eq!(strangers.iter().map(|event| event.count).sum::<u64>(), 1001);
+        let outsiders = &all[&AuditKind::Unauthenticated];
+        assert_eq!((outsiders.len(), outsiders[0].count), (AUDIT_WAITING_MAX + 1, 2));
+        assert_eq!(outsiders.iter().map(|event| event.count).sum::<u64>(), 1001);
         assert_eq!(all[&AuditKind::Denial], [event(7)]);
     }
 }

@@ -1,7 +1,7 @@
-//! This node's copy of the budgets of prefixes, each with its meter.
+//! This node's copy of the prefix budgets and their meters.
 //!
-//! Promises that a budget which stays the same keeps its bucket and its counts. Leaves out the source of the copy, and the
-//! keys of a request (`authorization/budgets.rs`).
+//! Guarantees that an unchanged budget keeps its bucket and counters. Out of scope: fetching the
+//! copy and determining a request's keys (`authorization/budgets.rs`).
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -17,7 +17,7 @@ use super::usage::Meter;
 pub struct Budgets(RwLock<(u64, BTreeMap<Pattern, Arc<Meter>>)>);
 
 impl Budgets {
-    /// Takes the budgets of an epoch, if that is newer than the copy.
+    /// Replaces the budgets if `epoch` is newer than the local copy.
     pub fn set(&self, epoch: u64, budgets: BTreeMap<Pattern, NonZeroU32>) {
         let mut copy = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if epoch <= copy.0 {
@@ -41,7 +41,7 @@ impl Budgets {
             .collect()
     }
 
-    /// Returns the use of each budget.
+    /// Returns the usage of each budget.
     pub fn usage(&self) -> Vec<BudgetUsage> {
         let copy = self.0.read().unwrap_or_else(PoisonError::into_inner);
         copy.1.iter().map(|(prefix, meter)| meter.counts(prefix.clone())).collect()

@@ -1,7 +1,7 @@
 //! Finding the replica that a request needs.
 //!
-//! Promises that a refusal names the replicas or the leader to ask instead, as far as this node
-//! knows. Leaves out asking them (`ask.rs`).
+//! Guarantees that a rejection names the replicas or leader to contact instead, if known. Out of
+//! scope: contacting them (`ask.rs`).
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use aspen_core::protocol::{Consistency, ErrorReply};
 use super::node_context::NodeContext;
 use crate::replica::Replica;
 
-/// Returns the replica of `shard`, if it runs here and works.
+/// Returns the local replica of `shard`, if it is running and healthy.
 pub fn find(node: &NodeContext, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
     match node.replica(shard) {
         Some(found) => match found.reader.failed() {
@@ -40,14 +40,14 @@ pub fn led(node: &NodeContext, shard: ShardId) -> Result<Arc<Replica>, ErrorRepl
     match replica.leader() == Some(node.id()) {
         true => Ok(replica),
         false => {
-            // Clients would ask a leader that is dead or cut off in vain, and tell its name.
+            // Avoid having clients contact and report a dead or partitioned leader.
             let is_live = replica.live_leader().is_some();
             Err(ErrorReply::NotLeader { leader: replica.leader_address().filter(|_| is_live) })
         }
     }
 }
 
-/// As [`led`], and waits until every acknowledged call is applied here.
+/// Like [`led`], but waits until every acknowledged call is applied locally.
 pub async fn led_and_ready(node: &NodeContext, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
     let replica = led(node, shard)?;
     replica.ready(Consistency::Linearizable).await?;

@@ -1,13 +1,13 @@
 //! The permissions of clients by key: this node's copy of the access list.
 //!
 //! ```text
-//! epoch 0   the keys of the folder, each an administrator     before anybody changed the list
-//! epoch 1   the principals of the list                        from then on the folder's keys count no more
+//! epoch 0   the directory's keys, all administrators   until the list is first changed
+//! epoch 1   the principals in the list                 the directory's keys no longer apply
 //! ```
 //!
-//! Promises that the copy's epoch only rises, that a client whose permissions change is told to go, and that the node knows
-//! when the last request that began with the former permissions is over. Leaves out how fresh the copy must be
-//! (`authorization/check.rs`).
+//! Guarantees that the epoch only increases, that a client is disconnected when its permissions
+//! change, and that the node knows when the last request using the old permissions finishes. Out of
+//! scope: freshness requirements (`authorization/check.rs`).
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -27,11 +27,11 @@ use crate::limits::ACCESS_AGE_MAX;
 /// The permissions of clients.
 pub struct Grants {
     held: watch::Sender<HeldGrants>,
-    /// The grants that are no more, as long as requests hold them.
+    /// Replaced grants that requests still hold.
     replaced: Mutex<Vec<Weak<KnownClient>>>,
-    /// The time at which this copy was surely the latest.
+    /// The last time this copy was known to be current.
     as_of: Mutex<Option<Instant>>,
-    /// Held while the copy is renewed: the time at which that failed last.
+    /// Held while refreshing the copy. Contains the time of the last failed refresh.
     pub renewing: tokio::sync::Mutex<Option<Instant>>,
 }
 
@@ -43,10 +43,10 @@ struct HeldGrants {
 }
 
 impl Grants {
-    /// The grants before there is a list: `clients` may do everything.
+    /// Creates the grants used before a list exists: `clients` have full access.
     pub fn new(clients: impl IntoIterator<Item = PeerId>) -> Grants {
         let by_key = clients.into_iter();
-        let by_key = by_key.map(|key| (key, Arc::new(KnownClient::founder()))).collect();
+        let by_key = by_key.map(|key| (key, Arc::new(KnownClient::initial_admin()))).collect();
         let held = watch::Sender::new(HeldGrants { epoch: 0, by_key, list: AccessList::default() });
         Grants {
             held,
@@ -71,13 +71,13 @@ impl Grants {
         self.held.borrow().by_key.get(&key).map_or(Owner::ADMIN, |client| client.owner)
     }
 
-    /// Returns the present key of a principal, with its permissions.
+    /// Returns a principal's current key and permissions.
     pub fn find_named(&self, name: &Name) -> Option<Arc<KnownClient>> {
         let held = self.held.borrow();
         held.by_key.get(&peer(held.list.principals.get(name)?.key)).cloned()
     }
 
-    /// Returns the use that each client has made of this node.
+    /// Returns this node's usage by client.
     pub fn usage(&self) -> Vec<ClientUsage> {
         if self.epoch() > 0 {
             return self.named_usage().into_iter().map(|(_, usage)| usage).collect();
@@ -89,7 +89,7 @@ impl Grants {
             .collect()
     }
 
-    /// Returns the use that each principal has made of this node.
+    /// Returns this node's usage by principal.
     pub fn named_usage(&self) -> Vec<(Name, ClientUsage)> {
         let held = self.held.borrow();
         let counts = |(name, principal): (&Name, &Principal)| {
@@ -104,7 +104,7 @@ impl Grants {
         read(&self.held.borrow().list)
     }
 
-    /// Takes a newer list.
+    /// Installs a newer list.
     pub fn set(&self, epoch: u64, list: &AccessList) {
         let mut replaced = self.replaced.lock().expect("no panic while the lock is held");
         self.held.send_if_modified(|held| {
@@ -118,7 +118,7 @@ impl Grants {
                 for (key, until) in principal.keys() {
                     let mut grant = list.grant(principal);
                     grant.until = until;
-                    // The first list gives founders their names, and disconnects nobody.
+                    // The first list names the initial clients without disconnecting them.
                     let is_same = |client: &KnownClient| {
                         client.grant == grant
                             && client.principal.get().is_none_or(|it| *it == named)
@@ -144,7 +144,7 @@ impl Grants {
         replaced.retain(|grant| grant.strong_count() > 0);
     }
 
-    /// Waits until a key has other permissions than now, or none.
+    /// Waits until a key's permissions are changed or revoked.
     pub async fn changed(&self, key: PeerId) {
         let mut changes = self.held.subscribe();
         let Some(before) = self.find(key).map(|grant| Arc::downgrade(&grant)) else { return };
@@ -157,27 +157,28 @@ impl Grants {
         pending().await
     }
 
-    /// Returns true if this copy is of `epoch` or later, and no request runs with permissions of before.
+    /// Returns true if this copy is at `epoch` or later and no request still uses older
+    /// permissions.
     pub fn are_settled(&self, epoch: u64) -> bool {
         let mut replaced = self.replaced.lock().expect("no panic while the lock is held");
         replaced.retain(|grant| grant.strong_count() > 0);
         self.epoch() >= epoch && replaced.is_empty()
     }
 
-    /// Returns true if the copy may be relied upon: it was the latest less than [`ACCESS_AGE_MAX`] ago, or once if the
-    /// cluster had no list then.
+    /// Returns true if the copy is reliable: it was confirmed current within [`ACCESS_AGE_MAX`], or
+    /// at any time if the cluster had no list then.
     pub fn are_known(&self) -> bool {
         let as_of = *self.as_of.lock().expect("no panic while the lock is held");
         as_of.is_some_and(|as_of| self.epoch() == 0 || as_of.elapsed() < ACCESS_AGE_MAX)
     }
 
-    /// Notes that the copy was the latest at `as_of`.
+    /// Records that the copy was current at `as_of`.
     pub fn note_known(&self, as_of: Instant) {
         *self.as_of.lock().expect("no panic while the lock is held") = Some(as_of);
     }
 }
 
-/// Returns the account that a principal has so far, or a new one if its budget has changed.
+/// Returns a principal's existing account, or a new one if its budget has changed.
 fn account_of(principal: &Principal, before: &BTreeMap<PeerId, Arc<KnownClient>>) -> Arc<Account> {
     let budget = principal.budget.and_then(NonZeroU32::new);
     let known = principal.keys().find_map(|(key, _)| before.get(&peer(key)));

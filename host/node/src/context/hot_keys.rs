@@ -1,7 +1,8 @@
 //! The keys with the most conflicts, in bounded memory.
 //!
-//! The summary of Misra and Gries ("Finding repeated elements", 1982): a key that finds no place lowers the weight of all
-//! others, and a key without weight gives its place up. Weights are capped, so a key that was hot long ago goes soon.
+//! Uses the Misra-Gries summary ("Finding repeated elements", 1982): a key that finds no free slot
+//! decrements all other weights, and keys with zero weight are evicted. Weights are capped so that
+//! formerly hot keys age out quickly.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,11 @@ use aspen_core::key::Key;
 
 use crate::limits::HOT_KEYS_MAX;
 
-/// The highest weight: a key without new conflicts is gone when so many other keys have found no place.
+/// The maximum weight. A key without new conflicts is evicted after this many other keys fail to
+/// find a slot.
 const WEIGHT_MAX: u32 = 100;
 
-/// Keys, each with its weight and with its conflicts since the key got its place.
+/// The tracked keys, each with its weight and its conflict count since insertion.
 #[derive(Default)]
 pub struct HotKeys(BTreeMap<Key, (u32, u64)>);
 

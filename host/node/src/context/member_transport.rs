@@ -1,8 +1,8 @@
-//! The node's transport, with members reached by their keys.
+//! The node's transport, which addresses members by key.
 //!
-//! Promises that a request to a member goes to its present address, whatever address the caller has: the
-//! memberships of Raft keep the address with which a node joined. Leaves out where that address comes from
-//! (`access.rs`).
+//! Guarantees that requests use a member's current address regardless of the one the caller
+//! supplies, since Raft memberships keep the address a node joined with. Out of scope: address
+//! tracking (`access.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::access::Access;
 
-/// A transport that looks up the present address of each member.
+/// A transport that looks up each member's current address.
 pub struct MemberTransport {
     pub wire: Arc<dyn Transport>,
     pub access: Arc<Access>,

@@ -1,8 +1,8 @@
-//! The state of a running node that its parts share: its identity, its replicas, its knowledge.
+//! The shared state of a running node: its identity, replicas and view of the cluster.
 //!
-//! Tasks hold a [`Weak`](std::sync::Weak) of the context, so a node that is dropped ends its tasks.
-//! Leaves out how the state changes: replicas are opened in `placement/host.rs`, the map is copied
-//! in `placement/map.rs`.
+//! Tasks hold a [`Weak`](std::sync::Weak) reference to the context, so dropping a node stops its
+//! tasks. Out of scope: opening replicas (`placement/host.rs`) and copying the map
+//! (`placement/map.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use super::access::{Access, Members};
 use super::attempts::Attempts;
 use super::audit_queue::AuditQueue;
 use super::budgets::Budgets;
-use super::figures::RequestFigures;
 use super::opener::ReplicaOpener;
+use super::recorder::RequestRecorder;
 use super::slot::ReplicaSlot;
 use crate::admission::AdmissionControl;
 use crate::clock::NodeClock;
@@ -30,8 +30,8 @@ use crate::peer::{LeaderReply, LeaderRequest, PlacementMap};
 use crate::replica::Replica;
 use crate::tasks::NodeTasks;
 
-/// Answers a request to the leader of a shard, on this node. The answers stand in a higher room
-/// (`peer_requests`); a node that asks the leader of a shard, and is that leader, uses this.
+/// Handles a request to a shard's leader locally, when the sender is itself the leader. The
+/// handlers are in a higher layer (`peer_requests`).
 pub type LeaderServer =
     for<'a> fn(&'a NodeContext, ShardId, LeaderRequest) -> BoxFuture<'a, LeaderReply>;
 
@@ -42,10 +42,10 @@ pub struct NodeContext {
     map: watch::Sender<Arc<PlacementMap>>,
     attempts: Arc<Attempts>,
     leader_server: LeaderServer,
-    figures: RequestFigures,
+    recorder: RequestRecorder,
     leaving: AtomicBool,
     stopping: AtomicBool,
-    /// Calls are refused that use keys of another tag than that of their own key.
+    /// If set, rejects calls that use keys whose tag differs from that of the call's key.
     checks_tags: AtomicBool,
     known_protocol: AtomicU32,
     budgets: Budgets,
@@ -54,7 +54,7 @@ pub struct NodeContext {
 }
 
 impl NodeContext {
-    /// The state of a node without a replica and without a map.
+    /// Creates a context with no replicas and no map.
     pub fn new(opener: ReplicaOpener, leader_server: LeaderServer) -> NodeContext {
         let shards = opener.router.all().chain([ShardId::SYSTEM]);
         NodeContext {
@@ -62,7 +62,7 @@ impl NodeContext {
             map: watch::Sender::default(),
             attempts: Arc::default(),
             leader_server,
-            figures: RequestFigures::new(),
+            recorder: RequestRecorder::new(),
             leaving: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             checks_tags: AtomicBool::new(false),
@@ -89,17 +89,17 @@ impl NodeContext {
         self.opener.identity.cluster
     }
 
-    /// Returns true if this node refuses calls that use keys of several tags.
+    /// Returns true if this node rejects calls whose keys span multiple tags.
     pub fn checks_tags(&self) -> bool {
         self.checks_tags.load(Ordering::Relaxed)
     }
 
-    /// Lets this node refuse calls that use keys of several tags.
+    /// Makes this node reject calls whose keys span multiple tags.
     pub fn check_tags(&self) {
         self.checks_tags.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the router: which shard has which key.
+    /// Returns the router that maps keys to shards.
     pub fn router(&self) -> ShardRouter {
         self.opener.router
     }
@@ -109,8 +109,9 @@ impl NodeContext {
         self.replica(shard).is_some_and(|replica| replica.leader() == Some(self.id()))
     }
 
-    /// Returns true if this node may stamp entries of `shard`: it has compared its clock, or there is no other
-    /// node. Nothing in the system group depends on the time, and its first entry tells who the nodes are.
+    /// Returns true if this node may timestamp entries for `shard`: it has compared clocks or is
+    /// the only node. The system group does not depend on time, and its first entry lists the
+    /// nodes.
     pub fn knows_time(&self, shard: ShardId) -> bool {
         let is_alone = || self.map().placement.nodes.len() == 1;
         shard == ShardId::SYSTEM || self.clock().is_known() || is_alone()
@@ -121,12 +122,12 @@ impl NodeContext {
         self.knows_time(shard) && self.leads(shard)
     }
 
-    /// Returns how many shards this node leads, the system group aside.
+    /// Returns the number of shards this node leads, excluding the system group.
     pub fn lead_count(&self) -> usize {
         self.router().all().filter(|shard| self.leads(*shard)).count()
     }
 
-    /// Returns the status of the replica of `shard`, if there is one or shall be one.
+    /// Returns the status of the replica of `shard`, if one exists or is expected.
     pub fn shard_status(&self, shard: ShardId) -> Option<ReplicaStatus> {
         let waiting = || Some(Replica::status_of_waiting(shard, self.waiting(shard)?));
         self.replica(shard).map(|replica| replica.status()).or_else(waiting)
@@ -137,12 +138,12 @@ impl NodeContext {
         self.slots.get(&shard)?.replica()
     }
 
-    /// Returns the reason why the replica of `shard` does not run yet.
+    /// Returns why the replica of `shard` is not running yet.
     pub fn waiting(&self, shard: ShardId) -> Option<String> {
         self.slots.get(&shard)?.waiting()
     }
 
-    /// Notes why the replica of `shard` does not run yet, for the status.
+    /// Records why the replica of `shard` is not running yet, for status reports.
     pub fn set_waiting(&self, shard: ShardId, why: &str) {
         tracing::warn!("{shard} is {why}");
         self.slot(shard).set_waiting(Some(why.to_string()));
@@ -153,12 +154,12 @@ impl NodeContext {
         &self.slot(shard).changing
     }
 
-    /// Returns the place of the replica of `shard`, which the cluster must have.
+    /// Returns the replica slot for `shard`, which must exist in the cluster.
     pub fn slot(&self, shard: ShardId) -> &ReplicaSlot {
         &self.slots[&shard]
     }
 
-    /// Returns the replicas that run here, that of the system group last.
+    /// Returns the running local replicas, with the system group last.
     pub fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
         self.slots.values().filter_map(ReplicaSlot::replica)
     }
@@ -173,7 +174,7 @@ impl NodeContext {
         self.known_protocol.store(version, Ordering::Relaxed);
     }
 
-    /// Returns this node's copy of the budgets of prefixes.
+    /// Returns this node's copy of the prefix budgets.
     pub fn budgets(&self) -> &Budgets {
         &self.budgets
     }
@@ -188,7 +189,7 @@ impl NodeContext {
         self.map.borrow().clone()
     }
 
-    /// Returns a receiver of each new copy of the map.
+    /// Subscribes to map updates.
     pub fn map_changes(&self) -> watch::Receiver<Arc<PlacementMap>> {
         self.map.subscribe()
     }
@@ -199,16 +200,15 @@ impl NodeContext {
         self.map.send_replace(Arc::new(map));
     }
 
-    /// Waits, at most for `limit`, until the copy of the map is of `epoch` or later; returns the
-    /// copy.
+    /// Waits up to `limit` for the local map to reach `epoch`, then returns the map.
     pub async fn map_of(&self, epoch: u64, limit: Duration) -> Arc<PlacementMap> {
         let mut changes = self.map_changes();
-        // With or without that epoch, the caller looks at the copy.
+        // The caller inspects the map even after a timeout.
         let _ = timeout(limit, changes.wait_for(|map| map.epoch >= epoch)).await;
         self.map()
     }
 
-    /// Returns the opener of replicas.
+    /// Returns the replica opener.
     pub fn opener(&self) -> &ReplicaOpener {
         &self.opener
     }
@@ -218,14 +218,14 @@ impl NodeContext {
         &self.opener.transport.access
     }
 
-    /// Returns the transactions across shards that this node drives.
+    /// Returns the cross-shard transactions that this node drives.
     pub fn attempts(&self) -> &Arc<Attempts> {
         &self.attempts
     }
 
-    /// Returns the figures of the requests that this node answers.
-    pub fn figures(&self) -> &RequestFigures {
-        &self.figures
+    /// Returns this node's request metrics.
+    pub fn recorder(&self) -> &RequestRecorder {
+        &self.recorder
     }
 
     /// Returns the engine for functions.
@@ -238,7 +238,7 @@ impl NodeContext {
         &self.opener.admission
     }
 
-    /// Answers a request to the leader of `shard`, as that leader.
+    /// Handles a request as the leader of `shard`.
     pub fn serve_leader(
         &self,
         shard: ShardId,
@@ -247,17 +247,17 @@ impl NodeContext {
         (self.leader_server)(self, shard, request)
     }
 
-    /// Returns true once the node gives its leads away, in order to stop.
+    /// Returns true once the node starts transferring leadership for shutdown.
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::SeqCst)
     }
 
-    /// Takes no lead from now on, but still answers requests.
+    /// Stops accepting leadership but continues to serve requests.
     pub fn begin_leave(&self) {
         self.leaving.store(true, Ordering::SeqCst);
     }
 
-    /// Returns true once the node stops.
+    /// Returns true once shutdown has begun.
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::SeqCst)
     }
@@ -272,7 +272,7 @@ impl NodeContext {
         &self.opener.clock
     }
 
-    /// Returns the tasks that end with the node.
+    /// Returns the tasks that stop with the node.
     pub fn tasks(&self) -> &NodeTasks {
         &self.tasks
     }

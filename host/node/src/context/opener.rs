@@ -1,7 +1,7 @@
-//! From a shard's folder and its part of the log to a running replica.
+//! Starts a replica from a shard's directory and its part of the log.
 //!
-//! Promises that a replica starts from a state, a snapshot and a log that fit together. Leaves out
-//! the recovery of a state that is lost (`placement/recover.rs`).
+//! Guarantees that a replica starts from a mutually consistent state, snapshot and log. Out of
+//! scope: recovering lost state (`placement/recover.rs`).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use tokio::sync::Semaphore;
 use super::member_transport::MemberTransport;
 use crate::admission::{AdmissionControl, Executor};
 use crate::clock::{NodeClock, ShardClock};
+use crate::directory::{Identity, shard_directory};
 use crate::error::{NodeError, RaftSnafu};
-use crate::folder::{Identity, shard_folder};
 use crate::peer::{RaftNetwork, ShardNetwork};
 use crate::replica::Replica;
 
-// Functions run on the threads that apply.
+// Functions run on the apply threads.
 const _: () = assert!(aspen_store::APPLY_STACK_BYTES >= aspen_functions::STACK_BYTES);
 
-/// Opens and deletes replicas: holds the parts that all replicas of a node are opened with.
+/// Opens and deletes replicas, and holds the resources they share.
 pub struct ReplicaOpener {
     pub identity: Identity,
     pub router: ShardRouter,
-    /// Folder of the shards' states.
+    /// Directory of the shards' states.
     pub states: PathBuf,
     pub log: Log,
-    /// The bound on the logs of all shards together, besides what their states allow.
+    /// The total log size limit for all shards, in addition to the allowance for state size.
     pub log_bytes_max: u64,
     pub raft: Arc<Config>,
     /// Reaches members by their keys.
@@ -41,14 +41,14 @@ pub struct ReplicaOpener {
     pub functions: Arc<WasmFunctions>,
     pub admission: Arc<AdmissionControl>,
     pub clock: Arc<NodeClock>,
-    /// Lets [`OPEN_AT_ONCE`](crate::limits::OPEN_AT_ONCE) states be opened at a time.
+    /// Limits concurrent opens to [`OPEN_AT_ONCE`](crate::limits::OPEN_AT_ONCE).
     pub at_once: Semaphore,
 }
 
 impl ReplicaOpener {
-    /// Returns the folder of a shard.
+    /// Returns the directory of a shard.
     pub fn dir(&self, shard: ShardId) -> PathBuf {
-        shard_folder(&self.states, shard)
+        shard_directory(&self.states, shard)
     }
 
     /// Returns the connections to a shard's other replicas.
@@ -62,7 +62,7 @@ impl ReplicaOpener {
         let forgotten = self.log.shard(shard).forget().await;
         forgotten.boxed().context(RaftSnafu { what: "its log cannot be deleted" })?;
         let dir = self.dir(shard);
-        let deleted = Runtime::spawn_blocking(move || aspen_store::remove_folder(&dir)).await;
+        let deleted = Runtime::spawn_blocking(move || aspen_store::remove_directory(&dir)).await;
         deleted.boxed().context(RaftSnafu { what: "deleting the state panicked" })??;
         Ok(())
     }
@@ -73,7 +73,7 @@ impl ReplicaOpener {
         let state = StateConfig {
             dir: self.dir(shard),
             shard,
-            // The system group's keys are its own.
+            // The system group has its own keyspace.
             router: match shard {
                 ShardId::SYSTEM => ShardRouter::new(1).expect("one shard is allowed"),
                 _ => self.router,

@@ -1,7 +1,7 @@
-//! The place of a shard's replica on this node, with or without the replica.
+//! The slot for a shard's replica on this node, which may be empty.
 //!
-//! Promises that a replica which runs has no reason to wait. Leaves out when a replica is put here
-//! or taken away (`placement/host.rs`).
+//! Guarantees that a running replica has no wait reason set. Out of scope: when replicas are added
+//! or removed (`placement/host.rs`).
 
 use std::sync::{Arc, RwLock};
 
@@ -9,12 +9,12 @@ use tokio::sync::Mutex;
 
 use crate::replica::Replica;
 
-/// The place of one shard's replica.
+/// The slot for one shard's replica.
 #[derive(Default)]
 pub struct ReplicaSlot {
-    /// While the replica runs here.
+    /// Set while the replica is running on this node.
     replica: RwLock<Option<Arc<Replica>>>,
-    /// The reason why the replica does not run yet.
+    /// The reason the replica is not running yet.
     waiting: std::sync::Mutex<Option<String>>,
     /// Held while the replica is opened or deleted.
     pub changing: Mutex<()>,
@@ -26,23 +26,23 @@ impl ReplicaSlot {
         self.replica.read().expect("no panic under the lock").clone()
     }
 
-    /// Returns the reason why the replica does not run yet.
+    /// Returns why the replica is not running yet.
     pub fn waiting(&self) -> Option<String> {
         self.waiting.lock().expect("no panic under the lock").clone()
     }
 
-    /// Sets the reason why the replica does not run yet.
+    /// Records why the replica is not running yet.
     pub fn set_waiting(&self, why: Option<String>) {
         *self.waiting.lock().expect("no panic under the lock") = why;
     }
 
-    /// Puts a replica here that runs.
+    /// Stores a running replica in the slot.
     pub fn put(&self, replica: Replica) {
         *self.replica.write().expect("no panic under the lock") = Some(Arc::new(replica));
         self.set_waiting(None);
     }
 
-    /// Takes the replica away.
+    /// Removes and returns the replica.
     pub fn take(&self) -> Option<Arc<Replica>> {
         self.replica.write().expect("no panic under the lock").take()
     }

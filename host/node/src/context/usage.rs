@@ -1,13 +1,13 @@
-//! The use that a principal or a prefix makes of this node, and the token bucket that bounds it.
+//! Usage accounting and token-bucket rate limiting for each principal and prefix on this node.
 //!
 //! ```text
-//! request -> waits in line until the bucket has units -> takes its known cost -> runs -> pays the rest
-//!            after BUDGET_WAIT: refused, at no cost
+//! request -> queues until the bucket has units -> pays its known cost -> runs -> pays the rest
+//!            after BUDGET_WAIT: rejected at no cost
 //! ```
 //!
-//! The bucket may go below zero, so a request of any size passes once. Guarantees that a client
-//! over its budget runs at its budget. Out of scope: other nodes, which have their own buckets, and
-//! the costs (`aspen_core::cost`).
+//! The balance may become negative, so a request of any size can be admitted. Guarantees that a
+//! client over its budget is throttled to that budget. Out of scope: other nodes, which have their
+//! own buckets, and the cost model (`aspen_core::cost`).
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -29,7 +29,7 @@ use crate::limits::{
 pub struct KnownClient {
     pub grant: Grant,
     pub owner: Owner,
-    /// Empty before there is a list.
+    /// Empty until an access list exists.
     pub principal: OnceLock<CallerPrincipal>,
     pub account: Arc<Account>,
 }
@@ -37,9 +37,9 @@ pub struct KnownClient {
 /// The state that both keys of a principal share on this node.
 pub struct Account {
     pub meter: Meter,
-    /// For the requests of [`aspen_core::cost::is_upkeep`].
+    /// Meters requests that match [`aspen_core::cost::is_upkeep`].
     pub upkeep: Meter,
-    /// Held while an upload is checked, so that a tenant has one place in the compiler's queue.
+    /// Held during upload validation, to limit each tenant to one slot in the compiler queue.
     pub uploading: tokio::sync::Mutex<()>,
     pub denied: AtomicU64,
     connections: AtomicU64,
@@ -49,14 +49,14 @@ pub struct Account {
 /// Counts a connection until it is dropped.
 pub struct OpenConnection(Arc<Account>);
 
-/// A response that counts for its tenant until the transport drops it.
+/// A response that counts against its tenant's limit until the transport drops it.
 struct HeldResponse(Bytes, Arc<Account>);
 
-/// Counts work, and bounds its rate.
+/// Measures work and limits its rate.
 pub struct Meter {
-    /// Units per second; `None`: any number.
+    /// Units per second, or `None` if unlimited.
     pub budget: Option<NonZeroU32>,
-    /// The line of waiting requests: tokio's mutex is fair.
+    /// The queue of waiting requests. Relies on tokio's mutex being fair.
     line: tokio::sync::Mutex<()>,
     usage: Mutex<Usage>,
 }
@@ -72,7 +72,7 @@ struct Usage {
 
 impl KnownClient {
     /// Returns an administrator of a cluster without an access list.
-    pub fn founder() -> KnownClient {
+    pub fn initial_admin() -> KnownClient {
         let (grant, account) = (Grant::admin(), Arc::new(Account::new(None)));
         KnownClient { grant, owner: Owner::ADMIN, principal: OnceLock::new(), account }
     }
@@ -86,7 +86,7 @@ impl Account {
         Account { meter, upkeep, uploading, denied, connections, response_bytes }
     }
 
-    /// Returns the counts, under the principal's present key.
+    /// Returns the usage counters under the principal's current key.
     pub fn counts(&self, key: Caller) -> ClientUsage {
         let (own, upkeep) = (self.meter.usage(), self.upkeep.usage());
         ClientUsage {
@@ -134,7 +134,7 @@ impl Drop for HeldResponse {
 }
 
 impl Meter {
-    /// Begins with a full bucket.
+    /// Creates a meter with a full bucket.
     pub fn new(budget: Option<NonZeroU32>) -> Meter {
         Meter { budget, line: Default::default(), usage: Mutex::default() }
     }
@@ -142,7 +142,7 @@ impl Meter {
     /// Waits until the bucket has units, and takes `units` for one request.
     ///
     /// # Errors
-    /// `OverBudget` after [`BUDGET_WAIT`]; then nothing is taken.
+    /// Returns `OverBudget` after [`BUDGET_WAIT`], without charging anything.
     pub async fn admit(&self, units: u64) -> Result<(), ErrorReply> {
         let passes = match self.budget {
             None => self.try_take(units).is_ok(),
@@ -157,7 +157,7 @@ impl Meter {
                 sleep(wait.min(BUDGET_WAIT)).await;
             }
         };
-        // Boxed: the future of every request would have space for the timers.
+        // Boxed to keep the timers from enlarging every request's future.
         Box::pin(timeout(BUDGET_WAIT, in_turn)).await.map_err(|_| {
             let mut usage = self.usage();
             usage.over_budget += 1;
@@ -175,12 +175,12 @@ impl Meter {
         Ok(())
     }
 
-    /// Returns true if a request would pass now.
+    /// Returns true if a request would be admitted now.
     pub fn has_units(&self) -> bool {
         self.usage().wait(self.budget).is_none()
     }
 
-    /// Takes further units for work that is done.
+    /// Charges additional units for completed work.
     pub fn charge(&self, units: u64) {
         if units > 0 {
             let mut usage = self.usage();
@@ -189,14 +189,14 @@ impl Meter {
         }
     }
 
-    /// Returns the units of a request that another budget has refused.
+    /// Refunds a request that another budget rejected.
     pub fn refund(&self, units: u64) {
         let mut usage = self.usage();
         (usage.requests, usage.units) = (usage.requests - 1, usage.units - units);
         usage.bucket.iter_mut().for_each(|(left, _)| *left += units as f64);
     }
 
-    /// Returns the counts, as those of a prefix.
+    /// Returns the usage counters, labeled with `prefix`.
     pub fn counts(&self, prefix: Pattern) -> BudgetUsage {
         let Usage { requests, units, over_budget, .. } = *self.usage();
         let budget = self.budget.map_or(u32::MAX, NonZeroU32::get);
@@ -209,7 +209,7 @@ impl Meter {
 }
 
 impl Usage {
-    /// Adds the units that have accrued, and returns those in the bucket; `None` without a budget.
+    /// Refills the bucket and returns its balance, or `None` if there is no budget.
     fn fill(&mut self, budget: Option<NonZeroU32>) -> Option<f64> {
         let (rate, now) = (f64::from(budget?.get()), Instant::now());
         let burst = (rate * BUDGET_BURST.as_secs_f64()).max(1.0);

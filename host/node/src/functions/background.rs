@@ -1,8 +1,7 @@
-//! Running functions in the background: off the async threads, with the stack that functions need,
-//! and outside of apply.
+//! Runs functions outside apply, on background threads with a sufficiently large stack.
 //!
-//! Promises that such functions hold up only each other, and that heavy ones pass admission
-//! control.
+//! Guarantees that these functions delay only each other, and that heavy ones are subject to
+//! admission control.
 
 use std::time::Instant;
 
@@ -16,8 +15,8 @@ use tokio::sync::oneshot;
 use crate::admission::Executor;
 use crate::context::NodeContext;
 
-/// Runs `work` on a thread with a stack for functions; in the simulation as a task. The work is
-/// `call`, for a key of `shard`, and gives its result and the fuel that it used.
+/// Runs `work` on a thread with a stack sized for functions, or as a task in the simulator. `work`
+/// executes `call` for a key in `shard` and returns the result and the fuel used.
 pub async fn run_in_background<T: Send + 'static>(
     node: &NodeContext,
     caller: Caller,
@@ -37,7 +36,7 @@ pub async fn run_in_background<T: Send + 'static>(
         let (result, fuel) = work();
         admission.note_run(executor, &call, begun.elapsed(), fuel);
         drop(pass);
-        // The receiver may have gone.
+        // The receiver may have been dropped.
         let _: Result<(), T> = sender.send(result);
     };
     let worker = Pool::Background.spawn(job);

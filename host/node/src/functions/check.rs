@@ -1,8 +1,8 @@
-//! Checking and compiling a component on this node, off the async threads.
+//! Validates and compiles a component on this node, off the async threads.
 //!
-//! Promises that a compilation ends when nobody waits for its result. The process that compiles keeps
-//! the code in the node's folder, so that each node compiles once. Leaves out the limits of the
-//! compiler (`aspen-functions`).
+//! Guarantees that compilation is canceled when nothing is waiting for it. The compiler process
+//! caches the code in the data directory, so each node compiles only once. Out of scope: compiler
+//! limits (`aspen-functions`).
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use tokio::task::JoinHandle;
 
 use crate::context::NodeContext;
 
-/// Checks and compiles a component here. If nobody waits for the answer any more, because the
-/// client or this node goes away, the compilation ends too.
+/// Validates and compiles a component locally. Compilation is canceled if the client disconnects or
+/// the node stops.
 pub async fn check(node: &NodeContext, bytes: Bytes) -> Result<(), ErrorReply> {
     let functions = node.functions().clone();
     let waiting = Arc::new(());
@@ -37,7 +37,7 @@ pub async fn check(node: &NodeContext, bytes: Bytes) -> Result<(), ErrorReply> {
     checked.map_err(failed)?
 }
 
-/// Runs `work` off the async threads; in the simulation, which has no others, in place.
+/// Runs `work` off the async threads, or inline in the single-threaded simulator.
 #[cfg_attr(madsim, expect(deprecated, reason = "madsim warns that it does not block"))]
 pub fn off_async<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     tokio::task::spawn_blocking(work)

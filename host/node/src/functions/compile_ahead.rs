@@ -1,18 +1,17 @@
-//! Compiling on every replica of a shard before the entry is proposed that makes a component
-//! callable.
+//! Compiles a component on every replica before proposing the entry that makes it callable.
 //!
 //! ```text
 //! leader                                        each other replica
-//!   checks, compiles in a process of its own
-//!   has it compiled? ------------------------->   yes: that is all
-//!   its bytes, or who uploaded them in parts -->  checks, compiles in a process of its own
-//!   proposes the entry  <----------------------   compiled, or why it cannot be
+//!   validates, compiles in a subprocess
+//!   already compiled? ------------------------>   yes: done
+//!   sends bytes, or multipart uploader's id -->   validates, compiles in a subprocess
+//!   proposes the entry  <----------------------   success, or the error
 //! ```
 //!
-//! Promises that apply waits for no compiler if every replica answered, and that a component which
-//! one of them cannot compile within its limits is not proposed. A replica that does not answer in
-//! time compiles when it applies the entry, and so does a replica that comes later. Leaves out what
-//! compiling is (`aspen-functions`).
+//! Guarantees that apply does not wait for the compiler if every replica responded, and that a
+//! component is not proposed if one of them cannot compile it within its limits. A replica that
+//! times out or joins later compiles when it applies the entry. Out of scope: compilation itself
+//! (`aspen-functions`).
 
 use std::time::Duration;
 
@@ -30,7 +29,7 @@ use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_AGAIN, PARTS_WAIT};
 use crate::peer::{CompileReply, ComponentSource, PeerReplica};
 use crate::replica::{Replica, failed};
 
-/// Compiles a component here, then on the other replicas of the shard.
+/// Compiles a component locally, then on the shard's other replicas.
 pub async fn compile_everywhere(
     node: &NodeContext,
     replica: &Replica,
@@ -40,7 +39,7 @@ pub async fn compile_everywhere(
     let component = ComponentHash::of(&bytes);
     let begun = Instant::now();
     check(node, bytes.clone()).await?;
-    // Another machine may have more to do.
+    // Other machines may be busier.
     let wait = COMPILE_AHEAD_WAIT + begun.elapsed();
     let ask = async |(member, (address, _)): (NodeId, (String, bool))| {
         let peer = replica.net.peer(&address);
@@ -75,17 +74,17 @@ async fn compile_on(
     }
 }
 
-/// Compiles a component on all replicas from the parts that were uploaded. Returns false if the
-/// parts are not all there, or not right. Then nothing may be proposed: the rest could arrive
-/// before the entry, unchecked. If the component is there already it was checked, and an earlier
-/// attempt at this request may have been done.
+/// Compiles a multipart upload on all replicas. Returns false if parts are missing or invalid. In
+/// that case nothing may be proposed, because the remaining parts could arrive before the entry and
+/// bypass validation. An existing component has already been validated, possibly by an earlier
+/// attempt at this request.
 pub async fn check_staged(
     node: &NodeContext,
     replica: &Replica,
     caller: Caller,
     component: ComponentHash,
 ) -> Result<bool, ErrorReply> {
-    // The entries that an earlier leader acknowledged are applied then.
+    // Wait until entries acknowledged by earlier leaders are applied.
     replica.ready(Consistency::Linearizable).await?;
     let staged = staged(replica, caller, component).await.map_err(failed)?;
     let Some(bytes) = staged else {
@@ -101,7 +100,7 @@ pub async fn check_staged(
     compile_everywhere(node, replica, bytes, parts).await.map(|()| true)
 }
 
-/// Compiles a component here, for the leader of the shard.
+/// Compiles a component locally at the leader's request.
 pub async fn compile(
     node: &NodeContext,
     replica: &Replica,
@@ -126,12 +125,12 @@ pub async fn compile(
     }
 }
 
-/// Returns the bytes that were uploaded in parts. This replica may be behind the leader, so the
-/// function waits for the last part.
+/// Returns the bytes of a multipart upload. Waits for the last part, because this replica may lag
+/// behind the leader.
 async fn parts(replica: &Replica, caller: Caller, component: ComponentHash) -> Option<Bytes> {
     let until = Instant::now() + PARTS_WAIT;
     loop {
-        // A fault stops the replica, and the status says so.
+        // A fault stops the replica and is reported in its status.
         if let Some(bytes) = staged(replica, caller, component).await.ok()? {
             return Some(bytes);
         }
@@ -142,7 +141,7 @@ async fn parts(replica: &Replica, caller: Caller, component: ComponentHash) -> O
     }
 }
 
-/// Returns the bytes of an upload in parts, if all of them are there.
+/// Returns the bytes of a multipart upload, if it is complete.
 async fn staged(
     replica: &Replica,
     caller: Caller,

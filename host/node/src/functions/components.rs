@@ -1,7 +1,7 @@
-//! The questions of clients about components: the names, a name's history, a component's functions.
+//! Serves component metadata: aliases, alias history, and a component's functions.
 //!
-//! Promises answers that are linearizable. Names and components are the same on all shards, unless
-//! a client was interrupted while it changed them; shard 0 is asked.
+//! Guarantees linearizable responses. Reads from shard 0, because aliases and components are
+//! identical on all shards unless a client was interrupted while changing them.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::context::{NodeContext, find};
 use crate::functions::check::off_async;
 use crate::replica::{Replica, failed};
 
-/// Answers a question about components.
+/// Handles a component metadata request.
 pub async fn answer(node: &NodeContext, request: Request) -> Result<Response, ErrorReply> {
     match request {
         Request::Components => list(node).await,
@@ -27,14 +27,14 @@ pub async fn answer(node: &NodeContext, request: Request) -> Result<Response, Er
     }
 }
 
-/// Returns the replica that is asked about components, up to date.
+/// Returns the replica that serves component metadata, once it is up to date.
 async fn asked(node: &NodeContext) -> Result<Arc<Replica>, ErrorReply> {
     let replica = find(node, ShardId::new(0))?;
     replica.ready(Consistency::Linearizable).await?;
     Ok(replica)
 }
 
-/// Returns the names, and the component to which each points.
+/// Returns each alias and the component it points to.
 async fn list(node: &NodeContext) -> Result<Response, ErrorReply> {
     let read = asked(node).await?.reader.read(|view, _| {
         let info = |(name, alias): (Name, Arc<Alias>)| {
@@ -52,7 +52,7 @@ async fn list(node: &NodeContext) -> Result<Response, ErrorReply> {
     read.map_err(failed)
 }
 
-/// Returns the components to which a name points and pointed.
+/// Returns an alias's current and previous components.
 async fn history(node: &NodeContext, name: Name) -> Result<Response, ErrorReply> {
     let replica = asked(node).await?;
     let alias = replica.reader.read(|view, _| view.components().alias(&name)).map_err(failed)?;

@@ -1,11 +1,9 @@
-//! Letting a shard's functions run with another profile: when a new version of Aspen prices or
-//! limits functions differently.
+//! Switches a shard's profile, for when a new version of Aspen changes function costs or limits.
 //!
-//! Promises that the entry which switches is proposed only after every member of the shard's group
-//! said that its program knows the profile. A node that cannot follow, for its program was replaced
-//! by an older one or the node came later, stops applying there and says so (`core/apply`). Leaves
-//! out when to switch: the operator decides that, and may want to go back to the older program
-//! until then.
+//! Guarantees that the switch is proposed only after every member of the group confirms that it
+//! supports the profile. A node without that support, because it was downgraded or joined later,
+//! stops applying at that entry and reports an error (`core/apply`). Out of scope: when to switch.
+//! The operator decides, and may want to downgrade before then.
 
 use aspen_core::codec::decode;
 use aspen_core::ids::{Caller, NodeId, ProfileId, ShardId};
@@ -14,7 +12,7 @@ use futures::future::join_all;
 
 use crate::context::{NodeContext, led_and_ready};
 
-/// Switches `shard` to `profile`, as its leader.
+/// Switches `shard` to `profile`. Runs on the shard's leader.
 pub async fn switch_profile(
     node: &NodeContext,
     shard: ShardId,

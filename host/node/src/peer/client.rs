@@ -1,6 +1,6 @@
-//! Asking a replica on another node: one method for each message.
+//! The client for a remote replica, with one method per message.
 //!
-//! Leaves out Raft's own messages (`raft_network.rs`).
+//! Out of scope: Raft messages (`raft_network.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::limits::{
     CLOCK_WAIT, DIGEST_WAIT, FRESH_EVERY, HOST_WAIT, MAP_ASK_WAIT, SNAPSHOT_CHUNK_WAIT,
 };
 
-/// Makes connections to the replicas of one shard on other nodes.
+/// Creates connections to a shard's remote replicas.
 #[derive(Clone)]
 pub struct ShardNetwork {
     pub transport: Arc<dyn Transport>,
@@ -43,64 +43,65 @@ pub fn parse_address(address: &str) -> Option<PeerAddr> {
 impl ShardNetwork {
     /// Returns the replica on the node at this address.
     pub fn peer(&self, address: &str) -> PeerReplica {
-        // An address that does not parse was never accepted into a membership by this program.
+        // Aspen never accepts an unparsable address into a membership.
         PeerReplica { network: self.clone(), node: parse_address(address) }
     }
 }
 
 impl PeerReplica {
-    /// Asks this replica, as the leader, how far a read has to wait.
+    /// Requests the read index from this replica, which must be the leader.
     pub async fn read_index(&self, deadline: Duration) -> Option<u64> {
         let asked = self.ask::<ReadIndex>(Purpose::Raft, PeerMessage::ReadIndex, deadline);
         asked.await.ok().and_then(|ReadIndex(index)| index)
     }
 
-    /// Returns the digests of this replica after these entries; `None` without an answer.
+    /// Returns the replica's digests at these indexes, or `None` if it does not respond.
     pub async fn digests(&self, at: Vec<u64>) -> Option<DigestReply> {
         self.ask(Purpose::Raft, PeerMessage::Digests(at), DIGEST_WAIT).await.ok()
     }
 
-    /// Returns the placement map that this node knows; `None` without an answer.
+    /// Returns the peer's placement map, or `None` if it does not respond.
     pub async fn map(&self) -> Option<PlacementMap> {
         self.ask(Purpose::Raft, PeerMessage::Map, MAP_ASK_WAIT).await.ok()
     }
 
-    /// Returns the number of shards that this node leads; `None` without an answer.
+    /// Returns the number of shards the peer leads, or `None` if it does not respond.
     pub async fn lead_count(&self) -> Option<usize> {
         let asked = self.ask::<u32>(Purpose::Raft, PeerMessage::LeadCount, MAP_ASK_WAIT).await;
         asked.ok().map(|count| count as usize)
     }
 
-    /// Returns how fresh the shards are that this node leads; `None` without an answer.
+    /// Returns the freshness of the shards the peer leads, or `None` if it does not respond.
     pub async fn confirmed(&self) -> Option<Vec<ConfirmedShard>> {
         self.ask(Purpose::Raft, PeerMessage::Confirmed, FRESH_EVERY).await.ok()
     }
 
-    /// Returns true if this node serves clients by the access list of `epoch` alone; `None` without an answer.
+    /// Returns whether the peer has fully switched to the access list at `epoch`, or `None` if it
+    /// does not respond.
     pub async fn access(&self, epoch: u64) -> Option<bool> {
         self.ask(Purpose::Raft, PeerMessage::Access { epoch }, MAP_ASK_WAIT).await.ok()
     }
 
-    /// Returns the newest version of the protocol that this node knows; `None` without an answer.
+    /// Returns the peer's newest protocol version, or `None` if it does not respond.
     pub async fn protocol(&self) -> Option<u32> {
         match self.ask(Purpose::Raft, PeerMessage::Protocol, MAP_ASK_WAIT).await {
-            // The first version does not know the question.
+            // Version 1 does not support this request.
             Err(AskError::Peer { source: PeerError::Malformed { .. } }) => Some(1),
             answer => answer.ok(),
         }
     }
 
-    /// Returns the profiles with which this node can run functions; `None` without an answer.
+    /// Returns the profiles the peer supports, or `None` if it does not respond.
     pub async fn profiles(&self) -> Option<Vec<ProfileId>> {
         self.ask(Purpose::Raft, PeerMessage::Profiles, MAP_ASK_WAIT).await.ok()
     }
 
-    /// Returns the clock of this node's machine, in milliseconds since 1970; `None` without an answer.
+    /// Returns the peer's system time in Unix milliseconds, or `None` if it does not respond.
     pub async fn clock(&self) -> Option<u64> {
         self.ask(Purpose::Raft, PeerMessage::Clock, CLOCK_WAIT).await.ok()
     }
 
-    /// Asks this node to compile a component; `None` without an answer in time.
+    /// Asks the peer to compile a component. Returns `None` on timeout.
     pub async fn compile(
         &self,
         component: ComponentHash,
@@ -111,19 +112,18 @@ impl PeerReplica {
         self.ask(Purpose::Raft, message, deadline).await.ok()
     }
 
-    /// Returns true if this node has a replica of the shard now, by the map of `epoch` or a later
-    /// one.
+    /// Returns true if the peer now hosts the shard under the map at `epoch` or later.
     pub async fn host(&self, epoch: u64) -> bool {
         let message = PeerMessage::Host { epoch };
         self.ask::<bool>(Purpose::Raft, message, 2 * HOST_WAIT).await.unwrap_or(false)
     }
 
-    /// Asks this replica as the leader; `None` without an answer in time.
+    /// Sends a leader request to this replica. Returns `None` on timeout.
     pub async fn leader(&self, request: LeaderRequest, deadline: Duration) -> Option<LeaderReply> {
         self.ask(Purpose::Raft, PeerMessage::Leader(request), deadline).await.ok()
     }
 
-    /// Fetches a piece of this replica's snapshot; `None` if there is no snapshot yet.
+    /// Fetches a chunk of this replica's snapshot, or `None` if it has no snapshot yet.
     pub async fn snapshot_part(
         &self,
         wanted: SnapshotPartRequest,
@@ -131,7 +131,7 @@ impl PeerReplica {
         self.ask(Purpose::Snapshot, PeerMessage::SnapshotPart(wanted), SNAPSHOT_CHUNK_WAIT).await
     }
 
-    /// Sends a message and waits for the answer.
+    /// Sends a message and waits for the response.
     pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         purpose: Purpose,
@@ -148,7 +148,7 @@ impl PeerReplica {
     }
 }
 
-/// The reason why a question has no answer.
+/// The reason a peer request failed.
 #[derive(Debug, Snafu)]
 pub enum AskError {
     #[snafu(display("the member's address is not one"))]

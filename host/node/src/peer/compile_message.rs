@@ -1,25 +1,24 @@
 //! The request to compile a component before the entry that makes the component callable.
 //!
-//! Promises that a reply says if another source may help. Leaves out when a node asks
-//! (`functions/compile_ahead.rs`).
+//! Guarantees that the reply indicates whether to try another source. Out of scope: when the
+//! request is sent (`functions/compile_ahead.rs`).
 
 use aspen_core::ids::Caller;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The place where a replica finds the bytes of the component.
+/// Where a replica finds the component's bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ComponentSource {
-    /// Among the components that the node has compiled. If it is not there, the node answers
-    /// [`CompileReply::Lacks`].
+    /// In the node's compilation cache. On a miss, the node returns [`CompileReply::Lacks`].
     Compiled,
-    /// Here.
+    /// Inline in the message.
     Bytes(Bytes),
     /// In the replica's own state, in parts that this client uploaded.
     Parts(Caller),
 }
 
-/// The answer of a replica.
+/// A replica's response to a compile request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompileReply {
     /// The component is compiled.

@@ -1,9 +1,7 @@
-//! Messages between nodes from hostile bytes: every envelope and answer is a value or a typed
-//! error.
+//! Fuzzes peer message decoding. Any input must yield a value or a typed error.
 //!
-//! Promises that a value encodes to bytes that decode to the same value, and that a length which a
-//! message announces costs no memory. Leaves out well-formed messages of a member that lies:
-//! members are trusted.
+//! Checks that values round-trip and that a declared length cannot force an allocation. Out of
+//! scope: well-formed but malicious messages, because members are trusted.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
 
@@ -31,8 +29,8 @@ use super::snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// The memory that decoding may ask for: one cautious block of serde's for each level of nesting,
-/// and copies of lists that grow.
+/// Allocation limit for decoding: one capped serde preallocation per nesting level, plus copies of
+/// growing lists.
 const ASKED_BYTES_MAX: usize = 8 << 20;
 
 fn log_id(index: u64) -> LogId {
@@ -136,7 +134,7 @@ fn answers() -> Vec<Vec<u8>> {
     .collect()
 }
 
-/// Checks the promises for bytes that are to be a `T`; most of Raft's types do not compare.
+/// Checks these properties for `bytes` decoded as `T`. Most Raft types cannot be compared.
 fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), TestCaseError> {
     let (asked, decoded) = allocated(|| decode::<T>(bytes));
     prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
@@ -176,7 +174,7 @@ proptest! {
 
     #[test]
     fn fuzz_envelopes_random(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        // After the byte of the form, which is all of an empty message.
+        // Prepend the format byte, which is all that an empty message contains.
         let bytes = [&encode(&())[..], &bytes].concat();
         check::<Envelope>(&bytes)?;
         check_answers(&bytes)?;

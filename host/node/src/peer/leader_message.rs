@@ -1,7 +1,6 @@
-//! The requests that only the leader of a shard answers.
+//! Requests that only a shard's leader can serve.
 //!
-//! Leaves out how a node finds the leader (`ask.rs`) and how the leader answers
-//! (`peer_requests/leader.rs`).
+//! Out of scope: leader discovery (`ask.rs`) and the handlers (`peer_requests/leader.rs`).
 
 use aspen_core::ids::{NodeId, Owner, Timestamp, TxnId, ViewId};
 use aspen_core::key::KeyRange;
@@ -10,53 +9,53 @@ use aspen_core::two_phase::Decision;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A request of one node to the leader of a shard.
+/// A request from a node to a shard's leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum LeaderRequest {
     /// Proposes a step of a transaction.
     Propose(Command),
-    /// Asks for the decision about an attempt that the shard coordinates. Without a decision, and
-    /// if no node drives the attempt, the leader aborts it.
+    /// Requests the decision for an attempt that the shard coordinates. The leader aborts the
+    /// attempt if it is undecided and abandoned.
     Settle(TxnId),
-    /// Reads for a function across shards: linearizable, and no key that is locked.
+    /// Performs a linearizable read for a cross-shard call. Never returns a locked key.
     Read(Request),
-    /// Asks for the members of the shard's group, confirmed by a majority.
+    /// Requests the shard's membership, confirmed by a quorum.
     Members,
-    /// Takes a step towards a view of several shards.
+    /// Performs one step of opening a multi-shard view.
     View(ViewStep),
 }
 
-/// The answer of a shard's leader.
+/// A response from a shard's leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum LeaderReply {
-    /// The encoded outcome of the proposed command, and the entry time that the shard had reached by then.
+    /// The command's encoded outcome and the shard's entry time at that point.
     Outcome(Bytes, Timestamp),
-    /// The decision; `None`: the attempt is under way, ask again.
+    /// The decision, or `None` if the attempt is still in flight and the caller should retry.
     Settled(Option<Decision>),
-    /// The answer to the read, and the entry time that the shard had reached by then.
+    /// The read result and the shard's entry time at that point.
     Read(Response, Timestamp),
     /// The members.
     Members(Vec<NodeId>),
     /// The result of the step, and the address of the node that took it.
     View { answer: ViewReply, by: String },
-    /// This node does not lead the shard; perhaps the node at that address does.
+    /// This node is not the leader. Carries the likely leader's address, if known.
     NotLeader(Option<String>),
-    /// No majority answers, or the result is unknown.
+    /// No quorum is available, or the result is unknown.
     Unavailable,
 }
 
-/// A step towards a view, for the leader of a shard.
+/// A step in opening a view, sent to a shard's leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ViewStep {
-    /// Begin no transaction across shards, and end those that have begun.
+    /// Stop starting cross-shard transactions and finish those in flight.
     Hold(ViewId),
-    /// Pin a view for reading this range, and apply nothing more.
+    /// Pin a view of this range and pause apply.
     Pin(ViewId, KeyRange, Viewer),
-    /// All shards have pinned their views: go on.
+    /// Resume, because all shards have pinned their views.
     Confirm(ViewId),
     /// The view will not be opened, or is not needed any more.
     Close(ViewId),
-    /// Wait until a transaction is over.
+    /// Wait for a transaction to finish.
     Unlock(TxnId),
 }
 
@@ -73,10 +72,10 @@ pub struct Viewer {
 pub enum ViewReply {
     /// The step is done.
     Done,
-    /// This transaction holds keys of the range.
+    /// This transaction holds locks in the range.
     Locked(TxnId),
     /// Too many views are open.
     Full,
-    /// The lead, or the gate, did not last.
+    /// Leadership was lost or the gate expired.
     Lost,
 }

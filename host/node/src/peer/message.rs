@@ -1,8 +1,7 @@
-//! The messages from node to node.
+//! Node-to-node messages.
 //!
-//! Promises that variants keep their order: the order is the byte form. Leaves out the messages
-//! that only the leader of a shard answers (`leader_message.rs`), and the content of snapshot
-//! messages (`snapshot_message.rs`).
+//! Guarantees a stable variant order, which defines the wire format. Out of scope: leader requests
+//! (`leader_message.rs`) and snapshot payloads (`snapshot_message.rs`).
 
 use aspen_core::digest::Digest;
 use aspen_core::ids::{ComponentHash, ShardId};
@@ -23,7 +22,7 @@ pub struct Envelope {
     pub message: PeerMessage,
 }
 
-/// The messages. The answer to each is a `Result<T, PeerError>` with a `T` of its own.
+/// A peer message. Each response is a `Result<T, PeerError>`, where `T` depends on the message.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum PeerMessage {
@@ -31,51 +30,48 @@ pub enum PeerMessage {
     Vote(VoteRequest<TypeConfig>),
     PreVote(VoteRequest<TypeConfig>),
     TransferLeader(TransferLeaderRequest<TypeConfig>),
-    /// One piece of a snapshot: the answer is a `SnapshotProgress`.
+    /// Sends a snapshot chunk. Returns a `SnapshotProgress`.
     Snapshot(SnapshotChunk),
-    /// Asks for a piece of a snapshot: the answer is a `SnapshotPart`, `None` if there is none yet.
+    /// Requests a snapshot chunk. Returns a `SnapshotPart`, or `None` if there is none yet.
     SnapshotPart(SnapshotPartRequest),
-    /// Asks the leader how far a read has to wait: the answer is a [`ReadIndex`].
+    /// Requests the leader's [`ReadIndex`].
     ReadIndex,
-    /// Asks for the digests after some entries: the answer is a [`DigestReply`].
+    /// Requests the digests at the given indexes. Returns a [`DigestReply`].
     Digests(Vec<u64>),
-    /// Asks the node for its placement map: the answer is a `PlacementMap`.
+    /// Requests the node's `PlacementMap`.
     Map,
-    /// Says that the node shall have a replica by the map of this epoch, and asks if the node has
-    /// one.
+    /// Asks the node to host a replica assigned by the map at this epoch. Returns whether it does.
     Host {
         epoch: u64,
     },
-    /// Asks how many shards the node leads: the answer is a number.
+    /// Requests the number of shards that the node leads.
     LeadCount,
-    /// Asks the leader of the shard: the answer is a `LeaderReply`.
+    /// Sends a request to the shard's leader. Returns a `LeaderReply`.
     Leader(LeaderRequest),
-    /// Asks the node to compile a component: the answer is a `CompileReply`.
+    /// Asks the node to compile a component. Returns a `CompileReply`.
     Compile {
         component: ComponentHash,
         source: ComponentSource,
     },
-    /// Asks with which profiles the node can run functions.
+    /// Requests the function profiles that the node supports.
     Profiles,
-    /// Says that the node which sends this is reached at this address now: the answer is a list of addresses,
-    /// that of the asked node and those at which it reaches the other members.
+    /// Announces the sender's new address. Returns the recipient's address and the addresses it
+    /// uses for the other members.
     Moved {
         address: String,
     },
-    /// Asks for the clock of the node's machine: the answer is milliseconds since 1970.
+    /// Requests the node's system time, in milliseconds since the Unix epoch.
     Clock,
-    /// Asks how fresh the shards are that the node leads: the answer is a list of
-    /// [`ConfirmedShard`].
+    /// Requests the freshness of the shards the node leads, as a list of [`ConfirmedShard`].
     Confirmed,
-    /// Asks if the node serves clients by the access list of this epoch, or of a later one, alone: the answer is true
-    /// or false.
+    /// Asks whether the node has fully switched to the access list at this epoch or later.
     Access {
         epoch: u64,
     },
-    /// Asks for the newest version of the protocol that the node knows: the answer is a number.
+    /// Requests the newest protocol version that the node supports.
     Protocol,
-    /// Reports that the replica's log went backwards: it had acknowledged this entry. The answer is
-    /// empty, and is sent once the replica has durably stopped voting.
+    /// Reports that the replica has lost this acknowledged entry. The empty response is sent once
+    /// the replica has durably stopped voting.
     Reverted {
         acknowledged: LogId,
     },
@@ -86,27 +82,27 @@ pub enum PeerMessage {
 pub struct DigestReply {
     /// The first and the last entry whose digests the replica keeps.
     pub window: Option<(u64, u64)>,
-    /// The digests in the order asked for.
+    /// The digests, in request order.
     pub at: Vec<Option<Digest>>,
 }
 
-/// The index up to which a linearizable read must have applied. `None`: the node does not lead, or
-/// no majority confirms the lead.
+/// The index that must be applied before a linearizable read. `None` if the node is not the leader
+/// or no quorum confirms its leadership.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ReadIndex(pub Option<u64>);
 
-/// The freshness of a shard, as its leader knows it: at a moment a majority followed the leader, and
-/// every write acknowledged before that moment is at or before an entry.
+/// A shard's freshness according to its leader: a time at which a quorum confirmed the leader, and
+/// an index that covers every write acknowledged before then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmedShard {
     pub shard: ShardId,
     /// The log index of the confirmed entry.
     pub index: u64,
-    /// The time since that moment, in milliseconds.
+    /// Milliseconds since the confirmation.
     pub ago_ms: u64,
 }
 
-/// The reason why a node did not take a message.
+/// The reason a node rejected a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Snafu)]
 pub enum PeerError {
     #[snafu(display("the node belongs to cluster {cluster:032x}"))]

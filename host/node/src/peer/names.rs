@@ -1,7 +1,7 @@
-//! The names of every message between nodes, in their order, which is the byte form.
+//! Pins the names and order of all peer messages. The order defines the wire format.
 //!
-//! A new variant goes to the end, and its name into this file. A name that moves is another protocol:
-//! nodes of two versions would not understand each other. Leaves out the types of other crates.
+//! Append new variants at the end and list them in this file. Reordering variants breaks
+//! compatibility between versions. Out of scope: types from other crates.
 
 use aspen_tests::serialized::names;
 
@@ -13,8 +13,8 @@ fn messages_between_nodes_keep_their_order() {
     check(names::<Envelope>(), "cluster shard message");
     check(
         names::<PeerMessage>(),
-        "Append Vote PreVote TransferLeader Snapshot SnapshotPart ReadIndex Digests Map Host LeadCount Leader \
-         Compile Profiles Moved Clock Confirmed Access Protocol Reverted",
+        "Append Vote PreVote TransferLeader Snapshot SnapshotPart ReadIndex Digests Map Host \
+         LeadCount Leader Compile Profiles Moved Clock Confirmed Access Protocol Reverted",
     );
     check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised NotMember");
     check(names::<LeaderRequest>(), "Propose Settle Read Members View");

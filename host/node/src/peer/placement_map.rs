@@ -1,6 +1,6 @@
-//! The placement map as a node knows it: which nodes there are, and where the replicas are.
+//! A node's copy of the placement map, which lists the nodes and their replicas.
 //!
-//! Leaves out how a node keeps its copy up to date and how the map changes (`placement/map.rs`).
+//! Out of scope: refreshing and updating the map (`placement/map.rs`).
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::Placement;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A placement and its epoch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PlacementMap {
-    /// The version of the map's key. 0: there is no map yet.
+    /// The version of the map's key, or 0 if there is no map yet.
     pub epoch: u64,
     /// Nodes and replicas.
     pub placement: Placement,

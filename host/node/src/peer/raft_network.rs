@@ -1,8 +1,8 @@
-//! Raft's messages, going out: openraft's network traits over a [`PeerReplica`].
+//! Outgoing Raft messages. Implements openraft's network traits over a [`PeerReplica`].
 //!
-//! One message holds a bounded number of bytes; the entries that do not fit go with the next one. A commit
-//! travels with the next entries, if some follow soon: a message that says nothing else costs as much as one with
-//! entries. Snapshots travel on a stream of their own, at a bounded rate.
+//! Message size is bounded, and entries that do not fit are sent in the next message. The commit
+//! index is piggybacked on the next entries if they follow soon, because a separate message costs
+//! as much as one with entries. Snapshots use a separate, rate-limited stream.
 //!
 //! A follower whose directory was restored from an older copy rejects an append that follows an
 //! entry it had acknowledged. The leader first makes that follower stop voting until it has the
@@ -11,7 +11,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_net::{NetError, Purpose};
 use aspen_store::{LogId, RaftEntry, Snapshot, SnapshotFile, TypeConfig, Vote};
 use futures::stream::{self, Stream, StreamExt};
@@ -40,7 +40,7 @@ use crate::limits::{
 /// Raft's metrics, which exist only after its network does.
 type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
 
-/// Makes Raft's connections to the other members of a group.
+/// Creates Raft's connections to the other members of a group.
 pub struct RaftNetwork {
     network: ShardNetwork,
     metrics: Metrics,
@@ -54,7 +54,7 @@ pub struct RaftPeer {
 }
 
 impl RaftNetwork {
-    /// Returns the network, and the place for the metrics of the group that uses it.
+    /// Returns the network and a slot for the metrics of the group that uses it.
     pub fn new(network: ShardNetwork) -> (RaftNetwork, Metrics) {
         let metrics = Metrics::default();
         (RaftNetwork { network, metrics: metrics.clone() }, metrics)
@@ -80,7 +80,7 @@ impl RaftPeer {
 impl From<AskError> for RPCError<TypeConfig> {
     fn from(error: AskError) -> Self {
         match &error {
-            // Worth another try at once: the peer is there.
+            // The peer is reachable, so retry immediately.
             AskError::Net {
                 source: NetError::Deadline { .. } | NetError::ConnectionLost { .. },
             } => RPCError::Network(NetworkError::new(&error)),
@@ -89,7 +89,7 @@ impl From<AskError> for RPCError<TypeConfig> {
     }
 }
 
-/// Returns how many of the entries go into one message, at least one.
+/// Returns how many entries fit in one message (at least one).
 fn fitting(entries: &[RaftEntry]) -> usize {
     let mut bytes = 0;
     let fits = |entry: &&RaftEntry| {
@@ -102,12 +102,12 @@ fn fitting(entries: &[RaftEntry]) -> usize {
     entries.iter().take_while(fits).count().max(entries.len().min(1))
 }
 
-/// A stream of Raft's answers to appended entries.
+/// A stream of Raft append responses.
 type AppendReplies<'a> =
     BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
-/// Holds a request without entries back for [`COMMIT_WAIT`]: it says only what is committed, and the next request
-/// says so too. Raft counts no answer for a request that is left out.
+/// Delays an empty request by [`COMMIT_WAIT`], because the next request also carries the commit
+/// index. Raft does not expect a response to a dropped request.
 fn with_commits_held<S>(input: S) -> impl Stream<Item = S::Item> + Send + Unpin + 'static
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -142,7 +142,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         request.entries.truncate(fitting(&request.entries));
         let last: Option<LogId> = request.entries.last().map(|entry| entry.log_id);
         let partial = request.entries.len() < whole;
-        // A heartbeat in place of a late one costs nothing, entries sent twice are written twice.
+        // Resending a heartbeat is free, but resent entries are written twice.
         let least = if whole == 0 { Duration::ZERO } else { APPEND_WAIT };
         // Read first: an entry that is acknowledged during the request proves nothing about it.
         let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
@@ -152,7 +152,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         if matches!(answer, AppendEntriesResponse::Conflict)
             && let Some(acknowledged) = acknowledged.filter(|it| previous <= Some(*it))
         {
-            if is_planted(Defect::IgnoreRollback) {
+            if is_injected(Bug::IgnoreRollback) {
                 return Err(Unreachable::new(&std::fmt::Error).into());
             }
             let message = PeerMessage::Reverted { acknowledged };
@@ -243,7 +243,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
     }
 }
 
-/// Returns how long sending `bytes` of a snapshot shall take.
+/// Returns the target duration for sending `bytes` of a snapshot.
 fn snapshot_time(bytes: u64) -> Duration {
     Duration::from_micros(bytes * 1_000_000 / SNAPSHOT_BYTES_PER_SECOND)
 }

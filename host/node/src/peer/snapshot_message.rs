@@ -1,55 +1,55 @@
-//! Snapshots between nodes, in pieces.
+//! Chunked snapshot transfer between nodes.
 //!
-//! A leader sends chunks to a follower that lags; a replica whose state is lost asks for parts.
-//! Leaves out both sides (`raft_network.rs`, `replica/snapshots.rs`).
+//! A leader pushes chunks to a lagging follower; a replica that lost its state pulls them. Out of
+//! scope: the sender and receiver (`raft_network.rs`, `replica/snapshots.rs`).
 
 use aspen_store::{SnapshotMeta, TypeConfig, Vote};
 use bytes::Bytes;
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
 
-/// One piece of a snapshot that a leader sends.
+/// A snapshot chunk sent by a leader.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct SnapshotChunk {
     pub vote: Vote,
     pub meta: SnapshotMeta,
-    /// Size of the whole.
+    /// Total size of the snapshot.
     pub bytes: u64,
-    /// SHA-256 of the whole.
+    /// SHA-256 of the entire snapshot.
     pub checksum: [u8; 32],
     pub offset: u64,
     pub data: Bytes,
 }
 
-/// The answer to a chunk.
+/// The response to a chunk.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum SnapshotProgress {
-    /// The next chunk may come.
+    /// The receiver is ready for the next chunk.
     More,
     /// The chunk was the last, and the snapshot is installed.
     Installed(SnapshotResponse<TypeConfig>),
 }
 
-/// Names a piece of a snapshot.
+/// Identifies a snapshot chunk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SnapshotPartRequest {
-    /// The snapshot must reach at least to this entry.
+    /// The snapshot must include this entry.
     pub at_least: u64,
-    /// The checksum of the snapshot of which the asking replica has pieces already.
+    /// The checksum of the snapshot that the requester has partially fetched.
     pub checksum: Option<[u8; 32]>,
     pub offset: u64,
 }
 
-/// A piece of a snapshot that was asked for.
+/// A requested snapshot chunk.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct SnapshotPart {
     pub meta: SnapshotMeta,
-    /// Size of the whole.
+    /// Total size of the snapshot.
     pub bytes: u64,
-    /// SHA-256 of the whole.
+    /// SHA-256 of the entire snapshot.
     pub checksum: [u8; 32],
     pub data: Bytes,
 }

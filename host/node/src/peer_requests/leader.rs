@@ -1,19 +1,19 @@
-//! The answers of a shard's leader to other nodes.
+//! Handles peer requests to a shard's leader.
 //!
-//! Promises that a node which does not lead the shard says so, and names the leader if it knows
-//! one. Leaves out how a node finds the leader (`ask.rs`).
+//! Guarantees that a non-leader rejects the request and identifies the leader, if known. Out of
+//! scope: leader discovery (`ask.rs`).
 
 use aspen_core::ids::{Caller, ShardId};
 use futures::future::BoxFuture;
 
-use crate::across;
 use crate::context::{NodeContext, find};
+use crate::cross_shard;
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError};
 use crate::requests;
 use crate::views;
 
-/// Answers a request to the leader of `shard`. Refuses if this node does not lead the shard.
+/// Handles a request to the leader of `shard`. Rejects it if this node is not the leader.
 pub fn serve_leader(
     node: &NodeContext,
     shard: ShardId,
@@ -48,7 +48,9 @@ async fn answer(
             let outcome = home.propose(entry).await?;
             LeaderReply::Outcome(outcome, home.reader.entry_time())
         }
-        LeaderRequest::Settle(txn) => LeaderReply::Settled(across::settle(node, home, txn).await?),
+        LeaderRequest::Settle(txn) => {
+            LeaderReply::Settled(cross_shard::settle(node, home, txn).await?)
+        }
         LeaderRequest::Members => LeaderReply::Members(home.confirmed_members().await?),
         LeaderRequest::View(step) => {
             let by = node.address();

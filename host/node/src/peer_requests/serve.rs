@@ -1,8 +1,7 @@
-//! One match over the messages of other nodes: decoded, checked for cluster and shard, handed to
-//! the replica.
+//! Decodes peer messages, checks their cluster and shard, and dispatches them to the replica.
 //!
-//! Promises that a message of another cluster, or about a replica that is not here, reaches no
-//! replica.
+//! Guarantees that messages for another cluster or for a shard not hosted here are not delivered to
+//! any replica.
 
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use crate::peer::{
 use crate::placement;
 use crate::replica::Replica;
 
-/// Answers one message of `from`.
+/// Handles a message sent by `from`.
 pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes {
     let envelope = match decode::<Envelope>(&body) {
         Ok(envelope) => envelope,
@@ -34,7 +33,7 @@ pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes 
     if cluster != node.cluster() {
         return refuse(PeerError::OtherCluster { cluster: node.cluster() });
     }
-    // These are about the node, or about a replica that need not be here.
+    // These messages do not require a local replica.
     match message {
         PeerMessage::Map => return reply(&*node.map()),
         PeerMessage::LeadCount if node.is_leaving() => {
@@ -60,7 +59,7 @@ pub async fn serve(node: &Arc<NodeContext>, from: PeerId, body: Bytes) -> Bytes 
     }
 }
 
-/// Answers a message about a replica that is here.
+/// Handles a message for a local replica.
 async fn answer(node: &NodeContext, replica: &Replica, message: PeerMessage) -> Bytes {
     let raft = &replica.raft;
     match message {
@@ -92,7 +91,7 @@ async fn answer(node: &NodeContext, replica: &Replica, message: PeerMessage) -> 
         PeerMessage::Leader(request) => reply(node.serve_leader(replica.id, request).await),
         PeerMessage::SnapshotPart(wanted) => reply_or_stopped(replica.snapshot_part(wanted).await),
         PeerMessage::Snapshot(chunk) => reply_or_stopped(replica.receive(chunk).await),
-        // Answered by `serve`.
+        // Handled by `serve`.
         PeerMessage::Map
         | PeerMessage::LeadCount
         | PeerMessage::Confirmed
@@ -105,8 +104,8 @@ async fn answer(node: &NodeContext, replica: &Replica, message: PeerMessage) -> 
     }
 }
 
-/// Notes the address at which a member says that it is reached: its key has proved who says so. Returns this
-/// node's own address and those of the other members, for the one that moved may know none of them.
+/// Records the address announced by a member, which is authenticated by its key. Returns the
+/// addresses of this node and the other members, since the sender may not know them.
 fn note_move(node: &NodeContext, from: PeerId, address: &str) -> Vec<String> {
     if let Some(address) = parse_address(address).filter(|address| address.id == from) {
         tracing::info!("a member is at {address} now");
@@ -117,19 +116,19 @@ fn note_move(node: &NodeContext, from: PeerId, address: &str) -> Vec<String> {
     members.map(|member| node.access().present(&member).to_string()).collect()
 }
 
-/// Returns how fresh the shards are that this node leads.
+/// Returns the freshness of the shards that this node leads.
 fn confirmed(node: &NodeContext) -> Vec<ConfirmedShard> {
     let led = node.router().all().chain([ShardId::SYSTEM]).filter_map(|shard| node.replica(shard));
-    let told = led.filter_map(|replica| {
+    let reported = led.filter_map(|replica| {
         let (index, ago) = replica.confirmed()?;
-        // Rounded up: a reader may think that the shard is older, but not younger.
+        // Round up: readers may overestimate staleness but must not underestimate it.
         Some(ConfirmedShard { shard: replica.id, index, ago_ms: ago.as_millis() as u64 + 1 })
     });
-    told.collect()
+    reported.collect()
 }
 
 fn digests(replica: &Replica, mut at: Vec<u64>) -> Bytes {
-    // A replica that was found to be wrong has none to tell.
+    // A failed replica does not report digests.
     if let Some(reason) = replica.reader.failed() {
         return refuse(PeerError::Stopped { reason });
     }
@@ -138,7 +137,7 @@ fn digests(replica: &Replica, mut at: Vec<u64>) -> Bytes {
     reply(DigestReply { window, at: replica.reader.digests(&at) })
 }
 
-/// Returns the answer to a node that is no member any more.
+/// Returns the response for a node that is no longer a member.
 pub fn refuse_non_member() -> Bytes {
     refuse(PeerError::NotMember)
 }

@@ -1,9 +1,9 @@
 //! Comparing this machine's clock with those of the other nodes.
 //!
-//! Promises that a node knows the clocks of a majority soon after it started, and looks again from time to
-//! time. It serves no shard as the leader before that ([`NodeContext::knows_time`]): this holds up nobody,
-//! because as many clocks are enough as a shard needs replicas to commit. Leaves out what follows from a
-//! difference (`clock.rs`).
+//! Guarantees that a node samples a quorum of clocks soon after startup and periodically
+//! thereafter. It does not serve as leader until then ([`NodeContext::knows_time`]). This does not
+//! reduce availability, because it needs only as many clocks as a commit needs replicas. Out of
+//! scope: handling skew (`clock.rs`).
 
 use std::sync::Weak;
 
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::context::NodeContext;
 use crate::limits::{CLOCK_AGAIN, CLOCK_CHECK};
 
-/// Compares the clocks until the node is gone.
+/// Compares clocks until the node is dropped.
 pub async fn compare_clocks(node: Weak<NodeContext>) {
     while let Some(node) = node.upgrade() {
         compare(&node).await;
@@ -26,19 +26,19 @@ pub async fn compare_clocks(node: Weak<NodeContext>) {
 
 async fn compare(node: &NodeContext) {
     let map = node.map();
-    // Of the shard that needs the fewest to commit.
+    // Use the shard with the smallest quorum.
     let replicas = map.placement.shards.iter().map(|shard| shard.now.len()).min();
     let Some(replicas) = replicas else { return };
     let others = map.placement.nodes.iter().filter(|(id, _)| **id != node.id());
     let asked = others.map(|(_, other)| async move {
         let begun = Instant::now();
         let clock = node.opener().net(ShardId::SYSTEM).peer(&other.address).clock().await?;
-        // On the average the answer took half of the time.
+        // On average, the response took half the round trip.
         Some((clock + begun.elapsed().as_millis() as u64 / 2, Instant::now()))
     });
     let mut answers: FuturesUnordered<_> = asked.collect();
     let mut known = vec![];
-    // A node that is down holds nobody up.
+    // Do not wait for nodes that are down.
     while let Some(answer) = answers.next().await {
         known.extend(answer);
         let now = |(clock, at): &(u64, Instant)| clock + at.elapsed().as_millis() as u64;
@@ -46,7 +46,7 @@ async fn compare(node: &NodeContext) {
         node.clock().compare(&clocks, replicas);
     }
     if known.is_empty() {
-        // Enough where one replica commits alone.
+        // This is sufficient if one replica forms a quorum.
         node.clock().compare(&[], replicas);
     }
 }

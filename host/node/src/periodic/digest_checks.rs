@@ -1,7 +1,7 @@
-//! Comparing digests, for each shard by itself.
+//! Compares digests independently for each shard.
 //!
-//! Promises that a slow shard holds up no other. One clock wakes all comparisons, and a shard at
-//! rest is not even asked. The comparison is `replica/digest_check.rs`.
+//! Guarantees that a slow shard does not delay the others. One timer drives all comparisons, and
+//! idle shards are skipped. See `replica/digest_check.rs` for the comparison.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -14,9 +14,9 @@ use crate::context::NodeContext;
 use crate::replica::DigestCheck;
 use crate::tasks::ShardJobs;
 
-/// Compares digests every `every`, until the node is gone.
+/// Compares digests at the given interval until the node is dropped.
 pub async fn check_digests(node: Weak<NodeContext>, every: Duration) {
-    // The checks of the shards that are not being compared just now.
+    // The checks that are not currently running.
     let mut resting: BTreeMap<ShardId, DigestCheck> = BTreeMap::new();
     let mut jobs = ShardJobs::default();
     let mut next = Instant::now() + every;

@@ -1,21 +1,21 @@
-//! One clock for the heartbeats of all shards.
+//! A shared heartbeat timer for all shards.
 //!
-//! Left to itself, each Raft group wakes up five times per heartbeat to look at the clock: with 256
-//! shards that is most of the cost of an idle node, for each of those moments wakes a thread. Here
-//! all groups sleep while all is well, and one task wakes per heartbeat:
+//! By default, each Raft group ticks five times per heartbeat. Every tick wakes a thread, which
+//! with 256 shards dominates the cost of an idle node. Instead, healthy groups sleep and a single
+//! task wakes once per heartbeat:
 //!
 //! ```text
-//! leads a shard               tells it to send a heartbeat; its own clock is off
-//! follows, has heard lately   does nothing; its own clock is off
-//! follows, has not heard      switches its own clock on: elections are Raft's affair alone
+//! leader                      triggers a heartbeat; the group's timer is off
+//! follower, recent contact    does nothing; the group's timer is off
+//! follower, no contact        enables the group's timer; Raft handles the election
 //! ```
 //!
-//! A replica that has promised more than it has (`ShardLog::promised`) stands for no election, nor
-//! does one whose node is about to stop.
+//! A replica does not campaign if it is missing entries that it acknowledged (`ShardLog::promised`)
+//! or if its node is shutting down.
 //!
-//! Promises that heartbeats of all shards to one node leave at the same moment, so that they share
-//! packets, and that silence is noticed at most one heartbeat later than by a clock of its own. A
-//! shard that is slow to take its heartbeat holds up others for one heartbeat at most.
+//! Guarantees that all heartbeats to a node are sent together so that they share packets, and that
+//! a silent leader is detected at most one heartbeat later than with per-group timers. A slow shard
+//! delays the others by at most one heartbeat.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -26,8 +26,8 @@ use tokio::time::timeout;
 use crate::context::NodeContext;
 use crate::replica::Replica;
 
-/// Sends heartbeats every `every`, until the node is gone. No heartbeat is held back to share a message:
-/// a linearizable read asks for a heartbeat too, and waits for the answer.
+/// Sends heartbeats at the given interval until the node is dropped. Heartbeats are never delayed
+/// for batching, because linearizable reads also trigger them and wait for the response.
 pub async fn send_heartbeats(node: Weak<NodeContext>, every: Duration) {
     loop {
         tokio::time::sleep(every).await;

@@ -1,21 +1,19 @@
-//! Leader balancing: spreading the leads of shards over the nodes.
+//! Balances shard leadership across nodes.
 //!
 //! ```text
-//! leads   n1 4   n2 2   n3 0      n1 gives one to n3: four are at least two more than none
-//!         n1 3   n2 2   n3 1      n1 gives one to n3
-//!         n1 2   n2 2   n3 2      nobody leads two more than another: done
+//! leaders   n1 4   n2 2   n3 0      n1 transfers one to n3: the counts differ by two or more
+//!           n1 3   n2 2   n3 1      n1 transfers one to n3
+//!           n1 2   n2 2   n3 2      no counts differ by two: done
 //! ```
 //!
-//! Each node looks at the leaders that its own replicas know. Before it gives a lead away, it asks
-//! the nodes that could take the lead how many they have. So no node is in charge, and with stale
-//! knowledge the worst that happens is one hand-over too many, which the next look gives back.
-//! Every hand-over between nodes whose leads differ by two or more makes the leads more even, so
-//! the hand-overs end.
+//! Each node counts the leaders known to its own replicas, and queries the candidates for their
+//! counts before a transfer. No coordinator is needed: stale information causes at worst one extra
+//! transfer, which the next check reverses. The process converges because every transfer between
+//! nodes that differ by two or more reduces the imbalance.
 //!
-//! Promises at most one hand-over at a time and [`BALANCING_NEXT`] between two; none of a shard
-//! whose members change, and none to a node that has not answered this leader lately or lacks
-//! entries. After a hand-over that failed the node rests: the election that follows is Raft's
-//! affair. Leaves out load: a shard counts as one, however busy it is.
+//! Guarantees at most one transfer at a time, at least [`BALANCING_NEXT`] apart, never during a
+//! membership change, and never to an unresponsive or lagging node. After a failed transfer, the
+//! node pauses while Raft holds an election. Out of scope: load. All shards count equally.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
@@ -26,7 +24,7 @@ use aspen_core::ids::{NodeId, ShardId};
 use crate::context::NodeContext;
 use crate::limits::{BALANCING_CHECK, BALANCING_NEXT, BALANCING_REST, HANDOVER_WAIT};
 
-/// Evens out the leads until the node is gone.
+/// Balances leadership until the node is dropped.
 pub async fn balance_leaders(node: Weak<NodeContext>) {
     let mut pause = BALANCING_CHECK;
     loop {
@@ -36,7 +34,7 @@ pub async fn balance_leaders(node: Weak<NodeContext>) {
     }
 }
 
-/// Hands one lead over if that makes the leads more even; returns the pause before the next look.
+/// Transfers one leadership if that improves the balance. Returns the delay until the next check.
 async fn give_one(node: &NodeContext) -> Duration {
     let mut leads: BTreeMap<NodeId, usize> = BTreeMap::new();
     let replicas = || node.replicas().filter(|replica| replica.id != ShardId::SYSTEM);
@@ -49,7 +47,7 @@ async fn give_one(node: &NodeContext) -> Duration {
     if choose(node.id(), &leads, offers.iter().copied()).is_none() {
         return BALANCING_CHECK;
     }
-    // Others may lead shards of which no replica is here: they know.
+    // Query the peers, since they may lead shards that have no local replica.
     let map = node.map();
     for to in offers.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>() {
         let Some(address) = map.placement.address(to) else { continue };
@@ -66,8 +64,8 @@ async fn give_one(node: &NodeContext) -> Duration {
     }
 }
 
-/// Chooses, of the leads that this node could give away and the nodes that could take them, the
-/// node with the fewest leads; `None` if no node has two fewer than this one.
+/// Chooses the transfer whose target leads the fewest shards. Returns `None` if no candidate leads
+/// at least two fewer than this node.
 fn choose(
     me: NodeId,
     leads: &BTreeMap<NodeId, usize>,
@@ -82,13 +80,13 @@ fn choose(
 mod tests {
     use super::*;
 
-    /// Nodes 1 to n with these leads, all voters of all shards, until nobody gives any more.
+    /// Balances nodes 1 to n from these counts until stable. Every node votes in every shard.
     fn settle(mut leads: Vec<usize>) -> (Vec<usize>, usize) {
         let mut given = 0;
         loop {
             let known = (1..).map(NodeId::new).zip(leads.iter().copied()).collect();
             let shards = |node: usize| (0..leads[node] as u16).map(ShardId::new);
-            // All nodes look at the same moment: none sees the leads that others are about to give.
+            // All nodes decide simultaneously, so none sees the others' pending transfers.
             let gives: Vec<_> = (0..leads.len())
                 .filter_map(|me| {
                     let others = (0..leads.len()).filter(|other| *other != me);

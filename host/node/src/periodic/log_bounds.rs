@@ -1,36 +1,36 @@
-//! Bounding the logs of all replicas of a node by their bytes.
+//! Limits the size in bytes of a node's Raft logs.
 //!
-//! Raft cuts a log by the number of its entries, and 100,000 entries of 1 MiB are 100 GB. So a node also
-//! looks at the bytes:
+//! Raft purges a log by entry count, but 100,000 entries of 1 MiB take 100 GB. The node therefore
+//! also enforces size limits:
 //!
 //! ```text
-//!       purged | kept behind the snapshot | since the snapshot
-//! log          |  <= 1/64 of the bound    |  <= 1/16 of the bound      or a quarter of the state, if more
-//! all logs     |  <= the bound and half of the states: else the largest logs are cut to nothing
+//!    purged | kept behind snapshot | since snapshot
+//! log       | <= 1/64 of the limit | <= 1/16 of the limit    or 1/4 of the state, if larger
+//! all logs  | <= the limit plus half the states; otherwise the largest logs are fully purged
 //! ```
 //!
-//! Promises that all logs of a node together stay within the bound and half of the size of its states, but
-//! for the writes of one look and those that come while a snapshot is made, or while a follower that died has yet
-//! to answer (`APPEND_WAIT`): Raft deletes no entry that is on its way. A log is worth no more than a
-//! quarter of its state: a snapshot costs less then, to make and to send. Leaves out the file of the log
-//! (`aspen-store`).
+//! Guarantees that the total log size stays within the limit plus half the total state size. The
+//! exceptions are writes that arrive between checks, during a snapshot, or while a request to a
+//! dead follower is pending (`APPEND_WAIT`), since Raft does not purge in-flight entries. Once a
+//! log exceeds a quarter of its state's size, a snapshot is cheaper to build and send. Out of
+//! scope: the log file (`aspen-store`).
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use tokio::time::sleep;
 
 use crate::context::NodeContext;
 use crate::limits::{LOG_KEPT_PART, LOG_LOOK_EVERY, LOG_SINCE_PART};
 use crate::replica::{LogBytes, Replica};
 
-/// Looks at the logs each [`LOG_LOOK_EVERY`], and cuts those that are too long, until the node is gone.
+/// Purges oversized logs every [`LOG_LOOK_EVERY`] until the node is dropped.
 pub async fn bound_logs(node: Weak<NodeContext>) {
     loop {
         sleep(LOG_LOOK_EVERY).await;
         let Some(node) = node.upgrade() else { return };
-        if is_planted(Defect::CutByCount) {
+        if is_injected(Bug::CutByCount) {
             continue;
         }
         let works = |replica: &Arc<Replica>| replica.reader.failed().is_none();
@@ -44,7 +44,7 @@ pub async fn bound_logs(node: Weak<NodeContext>) {
                 replica.begin_snapshot().await;
             }
             if cut.keep == 0 {
-                // No room is left to wait until other voters confirm the snapshot.
+                // There is not enough log capacity to wait for voters to confirm the snapshot.
                 replica.reader.confirm(replica.reader.applied());
             }
             replica.cut_log(cut.keep).await;
@@ -52,7 +52,7 @@ pub async fn bound_logs(node: Weak<NodeContext>) {
     }
 }
 
-/// The shortening of one log.
+/// A plan for purging one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cut {
     /// True if a snapshot is due.
@@ -61,7 +61,7 @@ struct Cut {
     keep: u64,
 }
 
-/// Returns the cuts that keep logs within `bytes_max`, in the order of the logs.
+/// Returns a purge plan for each log, in order, to stay within `bytes_max`.
 fn cuts(logs: &[LogBytes], bytes_max: u64) -> Vec<Cut> {
     let usual = |log: &LogBytes| Cut {
         snapshot: log.since_snapshot > log.of_state().max(bytes_max / LOG_SINCE_PART),
@@ -113,7 +113,7 @@ mod tests {
     fn largest_logs_give_way_when_all_are_too_long_together() {
         let mut logs = vec![log(8, 50, 0); 19];
         logs[3] = log(0, 60, 0);
-        // It has no more than its state allows.
+        // This log is within the allowance for its state size.
         logs[7] = log(3000, 3000, 12_000);
         let mut want = vec![(false, 16); 19];
         (want[3], want[7]) = ((true, 0), (false, 3000));

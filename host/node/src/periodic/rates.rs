@@ -1,6 +1,6 @@
-//! Samples how far each replica has applied, and closes expired views.
+//! Samples each replica's applied index and closes expired views.
 //!
-//! Promises a clock that waits for no shard, for a view may keep a shard from applying.
+//! Guarantees that the timer never waits for a shard, because a view can block apply.
 
 use std::sync::Weak;
 
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::context::NodeContext;
 use crate::limits::RATE_EVERY;
 
-/// Looks at every replica each [`RATE_EVERY`], until the node is gone.
+/// Samples all replicas every [`RATE_EVERY`] until the node is dropped.
 pub async fn note_rates(node: Weak<NodeContext>) {
     loop {
         sleep(RATE_EVERY).await;

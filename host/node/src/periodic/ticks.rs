@@ -1,10 +1,9 @@
-//! Proposing the entries for which only the time has come: leases that are over, schedules that are
-//! due.
+//! Proposes time-driven entries for expired leases and due schedules.
 //!
-//! Promises that while this node leads and something is due by its clock, entries follow until
-//! nothing is; each shard by itself, so that a shard without a majority holds up no other. Only
-//! entries end leases and run schedules, and they decide by entry time: two leaders can at worst propose
-//! entries that do nothing. After a gap without service leases get time first (`replica/service.rs`).
+//! Guarantees that the leader keeps proposing entries until nothing is due by its clock. Shards are
+//! independent, so one without a quorum does not delay the others. Leases expire and schedules run
+//! only through log entries, based on entry time, so competing leaders at worst propose no-ops.
+//! After a service gap, leases first get a grace period (`replica/service.rs`).
 //!
 //! A schedule runs with the permissions that its author has at that time, within the author's
 //! budget. Authors take turns, so the backlog of one does not delay the others.
@@ -15,9 +14,9 @@ use std::sync::{Arc, Weak};
 
 use aspen_core::access::AccessList;
 use aspen_core::authorize::authorize_schedule;
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
 use aspen_core::cost;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{Caller, Name, Owner};
 use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{Header, Resident, Schedule, ScheduledRun};
@@ -25,15 +24,15 @@ use aspen_core::view::View;
 use aspen_net::PeerId;
 use tokio::time::Instant;
 
-use crate::across::{locked_by, unlocked};
 use crate::admission::Executor;
 use crate::authorization::{self, budgets};
 use crate::context::{KnownClient, Meter, NodeContext};
+use crate::cross_shard::{locked_by, unlocked};
 use crate::limits::{EXPIRY_CHECK, EXPIRY_CHECK_SHARE, LOCKED_WAIT};
 use crate::replica::Replica;
 use crate::tasks::ShardJobs;
 
-/// Looks at every shard again and again, until the node is gone.
+/// Polls every shard until the node is dropped.
 pub async fn tick(node: Weak<NodeContext>) {
     let mut jobs = ShardJobs::default();
     let mut next = Instant::now() + EXPIRY_CHECK;
@@ -56,14 +55,14 @@ pub async fn tick(node: Weak<NodeContext>) {
     }
 }
 
-/// True if something is due, and a majority is there to end it: entries that wait for a majority would end
-/// leases that nobody can keep alive meanwhile.
+/// Returns true if something is due and a quorum is available. Entries queued without a quorum
+/// would expire leases that clients were unable to renew.
 fn is_due(replica: &Replica) -> bool {
     replica.reader.next_due().is_some_and(|due| due <= replica.now()) && replica.has_majority()
 }
 
-/// Proposes entries while they run schedules or end leases, and more is due. A step that is not done is
-/// found again, here or by the next leader.
+/// Proposes entries while work is due and they make progress. A failed step is retried later, by
+/// this leader or the next.
 async fn propose_due(node: Weak<NodeContext>, replica: Arc<Replica>) {
     if replica.resume().await.is_err() {
         return;
@@ -83,7 +82,7 @@ async fn propose_due(node: Weak<NodeContext>, replica: Arc<Replica>) {
         };
         let Ok((due, left)) = replica.reader.inspect(look).await else { return };
         let due: BTreeMap<Owner, (Name, Schedule)> = due;
-        // A lease with a locked key stays.
+        // A lease with a locked key cannot expire yet.
         let mut has_progress = left.is_some_and(|left| left < mem::replace(&mut leases, left));
         let tick = || replica.encoded_entry(Caller::LOCAL, None, Command::Tick);
         if has_progress && replica.propose(tick()).await.is_err() {
@@ -98,7 +97,7 @@ async fn propose_due(node: Weak<NodeContext>, replica: Arc<Replica>) {
     }
 }
 
-/// Runs or pauses a schedule. Returns `None` if it stays due.
+/// Runs or pauses a schedule. Returns `None` if it is still due.
 async fn run_schedule(
     node: &NodeContext,
     replica: &Replica,
@@ -107,7 +106,7 @@ async fn run_schedule(
 ) -> Option<()> {
     authorization::is_current(node).await.ok()?;
     let mut run = ScheduledRun::new(&name, &schedule, None);
-    // Held until the run is over, so that a change of the access list waits for it.
+    // Held until the run finishes, so that access list changes wait for it.
     let author = author_of(node, &name, &schedule);
     let (mut pass, mut prefixes) = (None, vec![]);
     let client = author.as_ref().and_then(Option::as_deref);
@@ -120,7 +119,7 @@ async fn run_schedule(
     let meters: Vec<&Meter> = own.into_iter().chain(prefixes.iter().map(Arc::as_ref)).collect();
     if author.is_some() {
         meters.iter().all(|meter| meter.has_units()).then_some(())?;
-        // A function that takes long waits here as well.
+        // Scheduled calls are also subject to admission control.
         let executor = Executor::apply(replica.id);
         let owner = client.map_or(Owner::ADMIN, |client| client.owner);
         let admitted = node.admission().admit(schedule.caller, owner, executor, &schedule.call);
@@ -142,14 +141,14 @@ async fn run_schedule(
     (outcome != Outcome::Ticked).then_some(())
 }
 
-/// Returns the author of a schedule if it may still have the schedule. `Some(None)`: the author is
-/// not a principal, but a member's ticket or a client of a cluster without an access list.
+/// Returns a schedule's author, if still authorized. Returns `Some(None)` if the author is not a
+/// principal but a member's ticket or a client of a cluster with no access list.
 fn author_of(
     node: &NodeContext,
     name: &Name,
     schedule: &Schedule,
 ) -> Option<Option<Arc<KnownClient>>> {
-    if is_planted(Defect::OrphanSchedule) {
+    if is_injected(Bug::OrphanSchedule) {
         return Some(None);
     }
     let principal = schedule.call.scope.principal.as_ref().map(|it| it.name.clone());
@@ -163,7 +162,7 @@ fn author_of(
     Some(Some(client))
 }
 
-/// Returns the name that the access list gave to a client that is older than the list.
+/// Returns the name that the access list assigned to a client that predates it.
 fn first_name(node: &NodeContext, key: Caller) -> Option<Name> {
     if node.access().grants().epoch() == 0 {
         return None;

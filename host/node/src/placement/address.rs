@@ -1,15 +1,15 @@
-//! The address of this node, when it is another one than the placement map has.
+//! Announces this node's address when it differs from the one in the placement map.
 //!
 //! ```text
-//! n1 starts at a new address   tells each member that it can reach: n1 is here now
-//!                              each answers where it reaches the others: n1 tells these too
-//!                              changes the map, as soon as the system group has a majority
+//! n1 starts at a new address   notifies each member that it can reach
+//!                              each returns its addresses for the others; n1 notifies them too
+//!                              updates the map once the system group has a quorum
 //! ```
 //!
-//! The first two steps give the third its majority if most nodes have moved: members that know each other's
-//! old addresses alone would never meet. One member that all of them reach is enough. What a member says of
-//! another one is only a place to ask. Promises that only the holder of a node's key can move the node.
-//! Leaves out how members are reached (`context/access.rs`).
+//! If most nodes have moved, the first two steps restore the quorum that the third needs, since
+//! members with only each other's old addresses could never connect. One member reachable by all is
+//! enough. Secondhand addresses are only hints. Guarantees that only the holder of a node's key can
+//! change its address. Out of scope: address lookup (`context/access.rs`).
 
 use std::collections::BTreeSet;
 
@@ -22,21 +22,21 @@ use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use crate::context::NodeContext;
-use crate::limits::{ADDRESSES_TOLD_MAX, MAP_ASK_WAIT, PROBE_WAIT};
+use crate::limits::{ADDRESSES_SHOWN_MAX, MAP_ASK_WAIT, PROBE_WAIT};
 use crate::peer::{Envelope, PeerError, PeerMessage, parse_address};
 use crate::placement::map::update;
 
-/// Returns true if a process with the key of `node` answers at its address. A folder that starts at another address is
-/// then a copy. `stranger` is a transport with another key than the node's.
-pub async fn is_running(node: &PeerAddr, stranger: &dyn Transport) -> bool {
-    let asked = stranger.request(node, Purpose::Client, Bytes::new(), PROBE_WAIT).await;
-    // Only the holder of the node's key can refuse in the name of the node.
+/// Returns true if a process with `node`'s key responds at its address, in which case a directory
+/// started elsewhere is a copy. `outsider` must use a different key from the node.
+pub async fn is_running(node: &PeerAddr, outsider: &dyn Transport) -> bool {
+    let asked = outsider.request(node, Purpose::Client, Bytes::new(), PROBE_WAIT).await;
+    // Even a rejection proves that the responder holds the node's key.
     matches!(asked, Ok(_) | Err(NetError::Refused { .. }))
 }
 
-/// Tells the members, those at `hints` too, and the map where this node is. Returns true once the map has
-/// the address.
-pub async fn tell_address(node: &NodeContext, hints: &[PeerAddr]) -> bool {
+/// Announces this node's address to the members, including those at `hints`, and updates the map.
+/// Returns true once the map has the address.
+pub async fn announce_address(node: &NodeContext, hints: &[PeerAddr]) -> bool {
     let address = node.address();
     let change = |placement: &mut Placement| {
         let placed = placement.nodes.get_mut(&node.id());
@@ -47,21 +47,21 @@ pub async fn tell_address(node: &NodeContext, hints: &[PeerAddr]) -> bool {
         Ok(true)
     };
     // Members that are dead must not delay the change.
-    let ((), map) = join(tell_all(node, hints), update(node, change)).await;
+    let ((), map) = join(report_all(node, hints), update(node, change)).await;
     map.is_ok_and(|map| map.placement.address(node.id()) == Some(&address))
 }
 
-/// Tells the members at all addresses that this node knows, and at those that they name.
-async fn tell_all(node: &NodeContext, hints: &[PeerAddr]) {
+/// Notifies the members at all known addresses, and at any addresses they return.
+async fn report_all(node: &NodeContext, hints: &[PeerAddr]) {
     let known = node.access().addresses().into_iter();
     let known = known.flat_map(|member| [node.access().present(&member), member]);
     let mut named: Vec<PeerAddr> = known.chain(hints.iter().copied()).collect();
-    let (mut told, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
+    let (mut reported, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
         for member in named {
             let is_other = member.id != node.opener().identity.address.id;
-            if is_other && told.len() < ADDRESSES_TOLD_MAX && told.insert(member) {
-                asked.push(tell(node, member));
+            if is_other && reported.len() < ADDRESSES_SHOWN_MAX && reported.insert(member) {
+                asked.push(report(node, member));
             }
         }
         let Some(answer) = asked.next().await else { return };
@@ -69,9 +69,10 @@ async fn tell_all(node: &NodeContext, hints: &[PeerAddr]) {
     }
 }
 
-/// Tells one member, and notes where that member says it is: an answer alone proves no address, for the
-/// transport may know a better way to the same key. Returns the addresses that the member names.
-async fn tell(node: &NodeContext, member: PeerAddr) -> Vec<PeerAddr> {
+/// Notifies one member and records the address it reports for itself. A response does not prove an
+/// address, because the transport may have used another route to the same key. Returns the
+/// addresses that the member knows.
+async fn report(node: &NodeContext, member: PeerAddr) -> Vec<PeerAddr> {
     let (cluster, shard) = (node.cluster(), ShardId::SYSTEM);
     let message = PeerMessage::Moved { address: node.address() };
     let body = encode(&Envelope { cluster, shard, message });

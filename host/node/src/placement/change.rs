@@ -1,8 +1,8 @@
-//! Changes of the placement map that an operator asks for.
+//! Operator-requested changes to the placement map.
 //!
-//! Promises that a change which was reported is committed, and that an invitation lets one node in: the commit that
-//! adds the node notes the use of the invitation. Leaves out the rules of changes
-//! (`aspen_core::placement::Placement`) and the moves that follow (`reconcile.rs`).
+//! Guarantees that an acknowledged change is committed, and that an invitation admits only one
+//! node, because the commit that adds the node also marks it as used. Out of scope: placement rules
+//! (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -21,7 +21,7 @@ use crate::protocol::{PROTOCOL_KEY, may_join};
 use crate::replica::failed;
 use crate::system::{latest, read, stored, update_reading, write_of};
 
-/// The facts about a request that adds a node.
+/// Details of a request to add a node.
 #[derive(Clone, Copy, Default)]
 pub struct Joining {
     /// A client that may add one node.
@@ -44,7 +44,7 @@ pub fn check_proof(node: &NodeContext, address: &str, proof: &JoinProof) -> Resu
     }
 }
 
-/// Changes the map, as the leader of the system group. Returns its epoch, and the added node.
+/// Changes the map on the system group's leader. Returns the epoch and any added node.
 pub async fn change(
     node: &NodeContext,
     change: PlacementChange,
@@ -94,8 +94,8 @@ pub async fn check_invitation(
     use_invitation(node, by, placement.change(change, &BTreeSet::new()).map_err(refusal)?).map(drop)
 }
 
-/// Returns the write that notes the node which a client has let in. A repeated request finds the same id; a removed node
-/// that comes back would get a new one.
+/// Returns the write that records which node used an invitation. A retry finds the same id, whereas
+/// a removed node that rejoins would get a new one.
 fn use_invitation(
     node: &NodeContext,
     by: Caller,
@@ -110,7 +110,7 @@ fn use_invitation(
     }
 }
 
-/// Returns the nodes that answer now.
+/// Returns the nodes that are currently responding.
 async fn alive(node: &NodeContext) -> BTreeSet<NodeId> {
     let map = node.map();
     let net = node.opener().net(ShardId::SYSTEM);

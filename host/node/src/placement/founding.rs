@@ -1,7 +1,7 @@
-//! Creating the cluster and its Raft groups.
+//! Bootstraps the cluster and its Raft groups.
 //!
-//! Promises that creating a cluster or a group twice changes nothing, so a crash in between costs
-//! only time. Leaves out which node creates the group of a shard (`wanted.rs`).
+//! Guarantees that creating a cluster or group is idempotent, so a crash only causes a delay. Out
+//! of scope: choosing the node that creates each group (`wanted.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -40,12 +40,13 @@ pub async fn create_group(
     Ok(())
 }
 
-/// Elects until there was a leader. openraft (0.10.0-alpha.37) holds the first election at once and
-/// counts itself as leader from then on, so should all votes get lost it would wait for ever.
+/// Retries the election until the group has had a leader. openraft (0.10.0-alpha.37) starts the
+/// first election immediately and then considers itself the leader, so it would wait forever if all
+/// votes were lost.
 async fn repeat_first_election(raft: Raft) {
     loop {
         sleep(FIRST_ELECTION_WAIT).await;
-        // The first leader writes the second entry. Later ones have elections of their own, which this would disturb.
+        // The first leader writes the second entry. Stop then, to avoid disrupting later elections.
         let was_led = raft.metrics().borrow_watched().last_log_index > Some(0);
         // It fails only when the group has stopped.
         if was_led || raft.trigger().elect(false).await.is_err() {
@@ -74,8 +75,8 @@ pub async fn found_map(node: Weak<NodeContext>, placement: Placement) {
     }
 }
 
-/// Waits, at most for `limit`, until this node knows the map and has every replica that it shall
-/// have, each with a leader. Returns true if that came to be.
+/// Waits up to `limit` for this node to have the map and all its assigned replicas, each with a
+/// leader. Returns true on success.
 pub async fn is_served(node: &NodeContext, limit: Duration) -> bool {
     let served = async {
         loop {

@@ -1,11 +1,11 @@
-//! Opening and deleting the replicas of this node.
+//! Opens and deletes this node's replicas.
 //!
-//! Promises that one task at a time opens or deletes a shard's replica, and that a replica is
-//! deleted only when the group does not count on it (`reconcile.rs` says why).
+//! Guarantees that only one task opens or deletes a given replica at a time, and that a replica is
+//! deleted only when its group no longer depends on it (see `reconcile.rs`).
 
 use std::sync::Arc;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::ShardId;
 use aspen_store::StoreError;
 use tokio::time::sleep;
@@ -17,7 +17,7 @@ use crate::limits::{ASK_AGAIN, HOST_WAIT, PREPARE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest, parse_address};
 use crate::placement::recover::{LostState, WAITS_FOR_SNAPSHOT, recover};
 
-/// Opens the replica of `shard` if the map has one here. Returns true if it runs.
+/// Opens the replica of `shard` if it is assigned to this node. Returns true if it is running.
 pub async fn open(node: &Arc<NodeContext>, shard: ShardId) -> bool {
     let _alone = node.changing(shard).lock().await;
     let is_here = shard == ShardId::SYSTEM || node.map().placement.hosts(node.id(), shard);
@@ -36,14 +36,13 @@ pub async fn open(node: &Arc<NodeContext>, shard: ShardId) -> bool {
     }
 }
 
-/// As [`open`], for a leader that is about to add this node, by the map of `epoch`.
+/// Like [`open`], at the request of a leader about to add this node under the map at `epoch`.
 pub async fn host(node: &Arc<NodeContext>, shard: ShardId, epoch: u64) -> bool {
     let map = node.map_of(epoch, HOST_WAIT).await;
     map.epoch >= epoch && open(node, shard).await
 }
 
-/// Opens the replica of `shard`. If its state is lost and others have it, the replica waits for
-/// them.
+/// Opens the replica of `shard`. If its state is lost, it waits for a copy from its peers, if any.
 pub async fn open_replica(node: &Arc<NodeContext>, shard: ShardId) -> Result<(), NodeError> {
     match node.opener().open(shard).await {
         Ok(replica) => node.slot(shard).put(replica),
@@ -52,7 +51,7 @@ pub async fn open_replica(node: &Arc<NodeContext>, shard: ShardId) -> Result<(),
     Ok(())
 }
 
-/// Lets the replica of `shard` wait for other replicas, if its state is lost and others have it.
+/// Starts recovering the replica of `shard` if its state is lost and its peers have a copy.
 fn wait_for_state(
     node: &Arc<NodeContext>,
     shard: ShardId,
@@ -73,7 +72,7 @@ fn wait_for_state(
     Ok(())
 }
 
-/// Deletes the replica of `shard` if the map has none here and the group counts on none here.
+/// Deletes the replica of `shard` if neither the map nor the group's membership includes it.
 pub async fn clear(node: &NodeContext, shard: ShardId) {
     let _alone = node.changing(shard).lock().await;
     if node.map().placement.hosts(node.id(), shard) {
@@ -82,19 +81,19 @@ pub async fn clear(node: &NodeContext, shard: ShardId) {
     let asked = ask(node, shard, LeaderRequest::Members, PREPARE_WAIT).await;
     match asked {
         Some(LeaderReply::Members(members)) if !members.contains(&node.id()) => {}
-        _ if is_planted(Defect::DeleteUnasked) => {}
+        _ if is_injected(Bug::DeleteUnasked) => {}
         _ => return sleep(ASK_AGAIN).await,
     }
     match delete_replica(node, shard).await {
         Ok(()) => tracing::info!("{shard} has moved away"),
-        // The next start tries again.
+        // Retried at the next startup.
         Err(error) => {
             node.set_waiting(shard, &format!("moved away, but not deleted: {error}"));
         }
     }
 }
 
-/// Deletes the replica of `shard`, all but its vote. The replica must be no member of its group.
+/// Deletes the replica of `shard`, except for its vote. It must not be a member of its group.
 async fn delete_replica(node: &NodeContext, shard: ShardId) -> Result<(), NodeError> {
     let slot = node.slot(shard);
     if let Some(replica) = slot.take() {

@@ -1,8 +1,8 @@
-//! This node's copy of the placement map, and changes of the map.
+//! Maintains this node's copy of the placement map and commits updates to the map.
 //!
-//! The map is a value of the system group ([`crate::system`]). Promises that the copy's epoch only rises, and that a
-//! change that was reported is committed. Leaves out the rules of changes (`aspen_core::placement::Placement`) and the
-//! moves that follow (`reconcile.rs`).
+//! The map is stored in the system group ([`crate::system`]). Guarantees that the copy's epoch
+//! never decreases and that an acknowledged change is committed. Out of scope: placement rules
+//! (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
 
 use std::sync::{Arc, Weak};
 
@@ -13,15 +13,15 @@ use crate::context::NodeContext;
 use crate::peer::PlacementMap;
 use crate::system::{self, SystemValue, stored};
 
-/// The key of the operators in the system group. They change only in a commit of the map.
+/// The system group key that lists the operators. It changes only together with the map.
 pub const OPERATORS_KEY: &str = "operators";
 
-/// Keeps the copy, and the members that may talk to this node, equal to the system group's state.
+/// Keeps the local map and the set of allowed peers in sync with the system group.
 pub async fn follow(node: Weak<NodeContext>) {
     system::follow(node, look_at_map).await;
 }
 
-/// Takes over the map that the state has, if it is newer than the copy.
+/// Adopts the stored map if it is newer than the local copy.
 pub fn look_at_map(node: &NodeContext) {
     match stored(node, PLACEMENT_KEY) {
         Ok(Some(SystemValue { epoch, value: placement })) if epoch > node.map().epoch => {
@@ -39,9 +39,8 @@ pub fn look_at_map(node: &NodeContext) {
     }
 }
 
-/// Changes the map until the change is committed, or `change` refuses or finds nothing to do;
-/// returns the epoch and the map after it. `change` may run more than once, each time on a newer
-/// map.
+/// Retries an update until it commits, or until `change` fails or has nothing to do. Returns the
+/// resulting epoch and map. `change` may run more than once, each time on a newer map.
 pub async fn update(
     node: &NodeContext,
     change: impl Fn(&mut Placement) -> Result<bool, ErrorReply>,

@@ -1,7 +1,7 @@
-//! Learning the members that came after this node's copy of the placement map.
+//! Discovers members that are not yet in this node's copy of the placement map.
 //!
-//! Promises at most one round of questions each [`LEARN_AGAIN`], however many strangers knock. Why
-//! a node must learn says `context/access.rs`.
+//! Guarantees at most one round of requests per [`LEARN_AGAIN`], however many unknown peers
+//! connect. See `context/access.rs` for the rationale.
 
 use std::sync::{Arc, Weak};
 
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use crate::context::{Members, NodeContext};
 use crate::limits::LEARN_AGAIN;
 
-/// Asks the known members for their map, whenever a stranger was refused.
+/// Requests the map from known members whenever an unknown peer is rejected.
 pub async fn learn(node: Weak<NodeContext>, refused: Arc<Notify>) {
     loop {
         refused.notified().await;
@@ -23,7 +23,7 @@ pub async fn learn(node: Weak<NodeContext>, refused: Arc<Notify>) {
             if address.id != own
                 && let Some(map) = peer.map().await
             {
-                now.access().told(Members::from(&map));
+                now.access().reported(Members::from(&map));
             }
         }
         drop(now);

@@ -1,27 +1,24 @@
-//! Making the replicas agree with the placement map, on every node, all the time.
+//! Continuously reconciles each node's replicas with the placement map.
 //!
 //! ```text
-//! map says                                    who does it          how
-//! a replica shall be here, none is            this node            opens an empty one
-//! a founding replica, first in turn           this node            creates the Raft group
-//! the members differ from the target          the shard's leader   learners, catch up, joint change
-//! the leader itself leaves                    the shard's leader   gives the lead away before
-//! no replica shall be here, one is            this node            asks the leader, then deletes it
-//! a node leaves and has no replica            the system leader    lets it go
+//! condition                              actor                action
+//! assigned replica is missing            this node            opens an empty one
+//! this is the shard's bootstrap node     this node            creates the Raft group
+//! membership differs from the target     the shard's leader   learners, catch-up, joint change
+//! the leader is leaving                  the shard's leader   transfers leadership first
+//! local replica is no longer assigned    this node            checks with the leader, deletes it
+//! a departing node has no replicas       the system leader    removes the node
 //! ```
 //!
-//! Each step is small, begins from the present state and may be done again, so a crash at any point
-//! costs only time: the same loop of the same or another node goes on. Moves copy at most
-//! [`MOVES_AT_ONCE`] shards of a leader at a time.
+//! Each step is small, idempotent and based on the current state, so after a crash the same loop
+//! resumes on this node or another. A leader copies at most [`MOVES_AT_ONCE`] shards at a time.
 //!
-//! Two rules keep a move from breaking the promises of a replica. A leader adds a node only after
-//! that node has said, with the map of that epoch or a later one, that it has a replica for it. And
-//! a node deletes a replica only when its map says so and the shard's leader, confirmed by a
-//! majority, says that the node is not a member. Members that have not heard so may still count on
-//! the replica: should the replica come back, empty, it could give them a majority that lacks
-//! entries which the replica had acknowledged. So the replica's vote is kept for ever, and so is
-//! how far its log reached until it reaches as far again: before that the replica neither votes nor
-//! stands for election.
+//! Two rules keep moves safe. First, a leader adds a node only after that node confirms that it
+//! hosts a replica under the map at that epoch or later. Second, a node deletes a replica only when
+//! both its map and the shard's quorum-confirmed leader show that it is not a member. Members that
+//! missed the change may still count the replica. If it came back empty, it could give them a
+//! quorum that is missing entries it had acknowledged. Its vote is therefore kept forever, and its
+//! last log position is kept until it catches up again. Until then, it neither votes nor campaigns.
 
 use std::sync::{Arc, Weak};
 
@@ -34,59 +31,58 @@ use crate::peer::PlacementMap;
 use crate::placement::founding::create_group;
 use crate::placement::host::{clear, open};
 use crate::placement::steer::steer;
-use crate::placement::wanted::{WantedMembers, founder, is_copied};
+use crate::placement::wanted::{WantedMembers, bootstrap_node, is_copied};
 use crate::replica::Replica;
 use crate::tasks::ShardJobs;
 
-/// The next step about a shard.
+/// The next step for a shard.
 enum Step {
     /// Open the replica.
     Open,
     /// Create the Raft group.
     Found(Arc<Replica>),
-    /// Change the members.
+    /// Change the membership.
     Steer(Arc<Replica>),
     /// Delete the replica.
     Clear,
 }
 
-/// Does the due steps until the node is gone.
+/// Runs pending steps until the node is dropped.
 ///
-/// A move, from the request to the end:
+/// A move from start to finish:
 ///
 /// ```text
-/// aspen cluster move 3 --to 4 --> leader of the system group: allowed?
-///                                 map: s3 n1 n2 n3 -> n1 n2 n4, copied to every node
-/// leader of s3   asks n4, with that epoch: room for s3?  --> n4 opens an empty replica
+/// aspen cluster move 3 --to 4 --> the system group's leader validates the request
+///                                 map: s3 n1 n2 n3 -> n1 n2 n4, replicated to every node
+/// leader of s3   asks n4 to host s3 at that epoch        --> n4 opens an empty replica
 ///                adds n4 as learner; log or snapshot     --> n4 catches up
-///                joint change to n1 n2 n4; a leader that leaves hands the lead over first
+///                joint change to n1 n2 n4; a departing leader transfers leadership first
 ///                map: s3 is at n1 n2 n4
-/// n3             map: no replica of s3 here; asks the leader of s3, which asks its majority:
-///                is n3 a member? No: n3 stops the replica, deletes its log but not its promises,
-///                then its state
+/// n3             map: s3 is not assigned here; the leader of s3 confirms with a quorum that
+///                n3 is not a member; n3 stops the replica, deletes its log (keeping its vote
+///                and last position), then deletes its state
 /// ```
 ///
-/// Members change by Raft's joint consensus alone, after the new members have caught up and while a
-/// majority of the members-to-be is up to date. A node that shall be added does not act on an older
-/// map after it was asked. Only one node, in turn by shard, of a shard's founding replicas creates the
-/// Raft group (`founder`), and only while these are still the founding replicas.
+/// Membership changes only through Raft joint consensus, after the new members have caught up and
+/// while a quorum of the target membership is up to date. Once asked to host a replica, a node does
+/// not act on an older map. Only one of a shard's initial replicas, chosen round-robin by shard,
+/// creates the Raft group (`bootstrap_node`), and only while the initial placement is unchanged.
 ///
-/// A node is removed by moving its replicas to the emptiest other nodes that answer. If no other node
-/// is left, the replicas are dropped. Without replicas the node leaves the map and then the system
-/// group; a node that answers hears of it before it leaves. A node that was away or cut off at that
-/// moment keeps an old map for ever, so a client that waits for a change (`Client::settle`) asks the
-/// nodes in turn.
+/// A node is removed by moving its replicas to the responsive nodes that have the fewest. If no
+/// other node is available, the replicas are dropped. The drained node then leaves the map,
+/// followed by the system group; if it is reachable, it is notified first. A node that was down or
+/// partitioned keeps its old map forever, so a client waiting for a change (`Client::settle`) polls
+/// the nodes in turn.
 ///
-/// `Defect::DeleteUnasked` attacks the rule that no node deletes because of the map alone,
-/// `Defect::ForgetPromise` the promises that are kept.
+/// `Bug::DeleteUnasked` violates the rule against deleting based only on the map.
+/// `Bug::ForgetPromise` discards what a deleted replica must retain.
 pub async fn carry_out(node: Weak<NodeContext>) {
     let mut jobs = ShardJobs::default();
     let Some(mut maps) = node.upgrade().map(|node| node.map_changes()) else { return };
-    // The epoch at which a look at everything found nothing to do, and looks at the system group
-    // alone since.
+    // The epoch at which a full pass found no work, and the number of system-only passes since.
     let mut idle: Option<(u64, u32)> = None;
     loop {
-        // A step that was begun since the last look may have a next one, as in a new cluster.
+        // A step started since the last pass may need a follow-up, as in a new cluster.
         let is_still = jobs.is_empty() && idle.is_some();
         let pause = match is_still && maps.borrow().placement.is_settled() {
             true => PLACE_IDLE,
@@ -126,7 +122,7 @@ pub async fn carry_out(node: Weak<NodeContext>) {
     }
 }
 
-/// Returns the next step about a shard, if any; `copying` counts the copies that are under way.
+/// Returns the next step for a shard, if any. `copying` counts the copies in progress.
 fn due(
     node: &NodeContext,
     map: &PlacementMap,
@@ -146,7 +142,7 @@ fn due(
     if replica.reader.failed().is_some() {
         return None;
     }
-    if founder(map, shard) == Some(node.id()) && replica.members().is_empty() {
+    if bootstrap_node(map, shard) == Some(node.id()) && replica.members().is_empty() {
         return Some(Step::Found(replica));
     }
     if !node.leads(shard) {
@@ -177,7 +173,8 @@ impl Step {
                 }
             }
             Step::Steer(replica) => {
-                // A leader that is cut off and then removed never hears the fate of its last change.
+                // A leader that is partitioned and then removed never learns its last change's
+                // result.
                 let done = tokio::select! {
                     biased;
                     done = steer(node, map, &replica) => done,
@@ -192,7 +189,7 @@ impl Step {
     }
 }
 
-/// Waits until this node does not lead the shard.
+/// Waits until this node is no longer the shard's leader.
 async fn lead_lost(node: &NodeContext, shard: ShardId) {
     while node.leads(shard) {
         sleep(PLACE_EVERY).await;

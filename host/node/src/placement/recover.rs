@@ -1,15 +1,14 @@
-//! A replica whose state is lost, until another replica has sent it a snapshot.
+//! Recovers a replica's lost state by fetching a snapshot from another replica.
 //!
 //! ```text
-//! lost --> ask the other members, one after the other, for a snapshot --> open --> running
-//!            \ none has one that reaches as far as the log is deleted: it makes one; ask again
+//! lost --> request a snapshot from each other member in turn --> open --> running
+//!            \ its snapshot does not cover the purged log: it builds one; retry
 //! ```
 //!
-//! Promises that the replica keeps its log and its vote, so it breaks no promise that it gave;
-//! until it runs it votes for nobody and serves nothing, as if the node was down for this shard
-//! alone. The snapshot is at or after the end of the deleted part of the log, so nothing is missing
-//! between the two; a log that contradicts the snapshot is cut as Raft itself would cut it
-//! (`ShardLog::fit`).
+//! Guarantees that the replica keeps its log and vote, which preserves Raft safety. Until it
+//! recovers, it neither votes nor serves requests, as if the node were down for this shard only.
+//! The snapshot covers the purged part of the log, so there is no gap between them. A log that
+//! conflicts with the snapshot is truncated by Raft's rules (`ShardLog::fit`).
 
 use std::sync::{Arc, Weak};
 
@@ -23,39 +22,39 @@ use crate::error::NodeError;
 use crate::limits::FETCH_AGAIN;
 use crate::peer::{AskError, PeerReplica, SnapshotPart, SnapshotPartRequest, parse_address};
 
-/// The reason why a replica is not there yet.
+/// The reason a recovery attempt failed.
 #[derive(Debug, Snafu)]
 enum RecoverError {
-    /// The other replica did not answer, or refused.
+    /// The peer did not respond or rejected the request.
     #[snafu(display("{source}"))]
     Ask { source: AskError },
-    /// The other replica has no snapshot that reaches so far, and makes one.
+    /// The peer has no sufficiently recent snapshot and is building one.
     #[snafu(display("there is none of entry {at_least} or later yet"))]
     NotYet { at_least: u64 },
-    /// The other replica has another snapshot than a moment before.
+    /// The peer's snapshot was replaced during the transfer.
     #[snafu(display("it was replaced meanwhile"))]
     Replaced,
     /// This node's disk failed.
     #[snafu(display("{source}"))]
     Store { source: StoreError },
-    /// The replica does not start with the snapshot.
+    /// The replica failed to start from the snapshot.
     #[snafu(display("{source}"))]
     Open { source: NodeError },
 }
 
-/// The beginning of the reason why a replica without a state does not run yet.
+/// The status message prefix for a replica that is waiting for its state.
 pub const WAITS_FOR_SNAPSHOT: &str = "waiting for a snapshot from another replica";
 
-/// A state that is lost: the replicas to ask for a snapshot, and how far the snapshot must reach.
+/// Describes a lost state: which replicas can supply a snapshot, and what it must cover.
 pub struct LostState {
     /// Addresses of the shard's other members.
     pub members: Vec<String>,
-    /// The entry up to which the log is deleted.
+    /// The last purged log entry.
     purged: LogId,
 }
 
 impl LostState {
-    /// Returns the other members that the replica of `shard` can ask; `None` if there are none.
+    /// Returns the members that can supply the state of `shard`, or `None` if there are none.
     pub fn of(
         node: &NodeContext,
         shard: ShardId,
@@ -77,12 +76,12 @@ impl LostState {
     }
 }
 
-/// Asks the other members for a snapshot until the replica of `shard` runs.
+/// Requests a snapshot from the other members until the replica of `shard` is running.
 pub async fn recover(node: Weak<NodeContext>, shard: ShardId, lost: LostState) {
     for turn in 0.. {
         let Some(node) = node.upgrade() else { return };
         if node.waiting(shard).is_none() {
-            // It has moved away.
+            // The replica has moved to another node.
             return;
         }
         let address = &lost.members[turn % lost.members.len()];
@@ -123,7 +122,7 @@ async fn recover_from(
     }
 }
 
-/// Fetches the snapshot of another replica, piece by piece.
+/// Fetches another replica's snapshot in chunks.
 async fn fetch(
     inbox: &SnapshotInbox,
     from: &PeerReplica,

@@ -1,8 +1,9 @@
-//! Changing the members of a group towards the members that the placement map wants, as the leader.
+//! Moves a group's membership toward its target in the placement map. Runs on the leader.
 //!
-//! Promises that no step follows an old copy of the map, that a member is added only once its node says that it has a replica,
-//! that new voters have nearly all of the log before they vote, and that the leader hands the lead over before it leaves. Each
-//! call takes the next steps and says why not all are taken; `reconcile.rs` calls again.
+//! Guarantees that no step uses a stale map, that a member is added only after confirming that it
+//! hosts a replica, that new voters are nearly caught up before they vote, and that a departing
+//! leader transfers leadership first. Each call advances as far as it can and reports what blocked
+//! it; `reconcile.rs` retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,14 +20,15 @@ use crate::placement::wanted::{WantedMembers, has_silent_voter};
 use crate::replica::Replica;
 use crate::system::caught_up;
 
-/// Takes the next steps towards the wanted members; says why not all are taken.
+/// Advances toward the target membership. Returns the reason if it cannot finish.
 pub async fn steer(
     node: &Arc<NodeContext>,
     map: &PlacementMap,
     replica: &Replica,
 ) -> Result<(), String> {
     let wanted = WantedMembers::of(map, replica);
-    // A copy may be older than the group's members: after a crash it begins at an earlier entry, and a node may be cut off.
+    // The local map may be older than the membership: a crash rewinds it to an earlier entry, and
+    // the node may be partitioned.
     caught_up(node).await.map_err(|error| error.to_string())?;
     look_at_map(node);
     if WantedMembers::of(&node.map(), replica) != wanted {
@@ -64,7 +66,7 @@ pub async fn steer(
     update(node, note).await.map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Adds the wanted members that are none yet as learners.
+/// Adds missing target members as learners.
 async fn add_learners(
     map: &PlacementMap,
     replica: &Replica,
@@ -78,7 +80,7 @@ async fn add_learners(
         let address = map.placement.address(*id).ok_or("the map has no address")?;
         let is_system = replica.id == ShardId::SYSTEM;
         if !is_system && !replica.net.peer(address).host(map.epoch).await {
-            return Err(format!("{id} has no room for it yet"));
+            return Err(format!("{id} has no disk space for it yet"));
         }
         let learner = openraft::BasicNode::new(address);
         let added = replica.raft.add_learner(id.get(), learner, false).await;
@@ -87,8 +89,8 @@ async fn add_learners(
     Ok(())
 }
 
-/// Gives the lead to a voter that stays, which then makes the whole change in one step. Only if no
-/// such voter can lead, the `new` voters are added first.
+/// Transfers leadership to a remaining voter, which can complete the change in one step. If no such
+/// voter can take over, adds the `new` voters first.
 async fn give_lead_away(
     replica: &Replica,
     wanted: &WantedMembers,
@@ -110,7 +112,7 @@ async fn give_lead_away(
     }
 }
 
-/// Makes the wanted voters the only voters, then removes the members that are not wanted.
+/// Switches to the target voters, then removes members that are not in the target.
 async fn replace_members(
     map: &PlacementMap,
     replica: &Replica,
@@ -132,8 +134,8 @@ async fn replace_members(
     Ok(())
 }
 
-/// As the leader of the system group: a node that is no member hears nothing any more, so the
-/// leaving nodes that answer shall have heard before that they leave.
+/// Checks on the system group's leader that reachable departing nodes know they are leaving, since
+/// they receive no updates after removal.
 async fn must_have_heard(
     map: &PlacementMap,
     system: &Replica,
@@ -156,8 +158,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn leader_takes_no_step_by_an_old_map() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = crate::open(folder.path()).await.unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let store = crate::open(directory.path()).await.unwrap();
         store.client().put("k", "v").await.unwrap();
         let node = store.node().context();
         let (replica, map) = (node.replica(ShardId::new(0)).unwrap(), node.map());

@@ -1,11 +1,11 @@
-//! The members that a group shall have by the placement map, and how far the group is from that.
+//! Derives a group's target membership from the placement map and tracks progress toward it.
 //!
-//! Guarantees that the system group changes as few voters as possible, and gets no more voters
-//! while one is silent. Out of scope: the changes themselves (`steer.rs`).
+//! Guarantees that the system group changes as few voters as possible and does not grow its voter
+//! set while one is unresponsive. Out of scope: applying the changes (`steer.rs`).
 
 use std::collections::BTreeSet;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{NodeId, ShardId};
 use openraft::async_runtime::WatchReceiver;
 
@@ -14,7 +14,7 @@ use crate::limits::SYSTEM_VOTERS_MAX;
 use crate::peer::PlacementMap;
 use crate::replica::Replica;
 
-/// The members that a group shall have.
+/// A group's target membership.
 #[derive(Debug, PartialEq, Eq)]
 pub struct WantedMembers {
     pub voters: BTreeSet<NodeId>,
@@ -22,15 +22,14 @@ pub struct WantedMembers {
 }
 
 impl WantedMembers {
-    /// Returns the members that the group of `replica` shall have by the map.
+    /// Returns the target membership of `replica`'s group.
     pub fn of(map: &PlacementMap, replica: &Replica) -> WantedMembers {
         let placement = &map.placement;
         if let Some(replicas) = placement.replicas(replica.id) {
             let voters = replicas.target.iter().copied().collect();
             return WantedMembers { voters, learners: BTreeSet::new() };
         }
-        // The system group: every node, of them a few voters, as far as possible the present
-        // voters.
+        // The system group includes every node. A few are voters, preferably the current ones.
         let members = replica.members();
         let stays = |id: &NodeId| placement.nodes.get(id).is_some_and(|node| !node.leaves);
         let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
@@ -38,8 +37,8 @@ impl WantedMembers {
         let heard = replica.heard_from();
         let others = placement.nodes.keys().copied();
         let others = others.filter(|id| stays(id) && !votes(id) && heard.contains(id));
-        // Beside a silent voter a new node only replaces one that leaves. As a fourth voter, its own
-        // failure would cost the quorum.
+        // While a voter is unresponsive, a new node only replaces a departing one. If it became a
+        // fourth voter, its failure would cause quorum loss.
         let seats = match has_silent_voter(replica, now.clone()) {
             true => replica.voter_count(),
             false => SYSTEM_VOTERS_MAX,
@@ -50,12 +49,12 @@ impl WantedMembers {
         WantedMembers { voters, learners }
     }
 
-    /// Returns true if the node shall be a voter or a learner.
+    /// Returns true if the node is a target voter or learner.
     pub fn contains(&self, id: NodeId) -> bool {
         self.voters.contains(&id) || self.learners.contains(&id)
     }
 
-    /// Returns true if the group has these members, and no change is under way.
+    /// Returns true if the group has this membership and no change is in progress.
     pub fn are_reached(&self, replica: &Replica) -> bool {
         let metrics = replica.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -67,7 +66,7 @@ impl WantedMembers {
             && membership.nodes().map(|(id, _)| *id).eq(all)
     }
 
-    /// Returns true if the map does not know yet that the group of `shard` has these members.
+    /// Returns true if the map does not yet record this membership for `shard`.
     pub fn are_news(&self, map: &PlacementMap, shard: ShardId) -> bool {
         match map.placement.replicas(shard) {
             Some(replicas) => !replicas.now.iter().eq(&self.voters),
@@ -76,15 +75,15 @@ impl WantedMembers {
     }
 }
 
-/// As the leader: returns true if one of `voters` has not answered lately.
+/// Returns true if one of `voters` has not responded recently. Leader only.
 pub fn has_silent_voter(replica: &Replica, mut voters: impl Iterator<Item = NodeId>) -> bool {
     let (heard, me) = (replica.heard_from(), *replica.raft.node_id());
-    !is_planted(Defect::GrowBesideSilent) && voters.any(|id| id.get() != me && !heard.contains(&id))
+    !is_injected(Bug::GrowBesideSilent) && voters.any(|id| id.get() != me && !heard.contains(&id))
 }
 
-/// Returns the node that creates the Raft group of a shard that never was. The shards take turns,
-/// for the node that creates a group leads the group first.
-pub fn founder(map: &PlacementMap, shard: ShardId) -> Option<NodeId> {
+/// Returns the node that creates a new shard's Raft group. The choice rotates by shard, because
+/// that node becomes the first leader.
+pub fn bootstrap_node(map: &PlacementMap, shard: ShardId) -> Option<NodeId> {
     let replicas = map.placement.replicas(shard).filter(|replicas| replicas.changes == 0)?;
     replicas.now.get(usize::from(shard.get()) % replicas.now.len().max(1)).copied()
 }

@@ -14,21 +14,21 @@ use aspen_store::{Log, RaftEntry, ShardLog};
 use openraft::{EntryPayload, RaftLogReader};
 use snafu::{OptionExt, ResultExt, ensure};
 
+use crate::directory::{Directory, Identity, shard_directory};
 use crate::error::{
-    EmptySnafu, FolderError, InUseSnafu, IoSnafu, NodeError, RaftSnafu, SourcesSnafu,
+    DirectoryError, EmptySnafu, InUseSnafu, IoSnafu, NodeError, RaftSnafu, SourcesSnafu,
 };
-use crate::folder::{Folder, Identity, shard_folder};
 
-/// Entries that are read at a time, and that are searched for a time: Raft's own have none.
+/// Entries per read, and the number searched for a timestamp. Raft's internal entries have none.
 const READ_ENTRIES: u64 = 64;
 
 /// The data of a stopped node.
 pub struct RecoverySource {
     pub identity: Identity,
     pub log: Log,
-    /// The directory that holds the directories of the shards.
+    /// The parent of the shard directories.
     states: PathBuf,
-    /// Keeps the node from starting meanwhile.
+    /// Prevents the node from starting during recovery.
     _lock: Option<File>,
 }
 
@@ -52,16 +52,16 @@ impl RecoverySource {
     /// Opens a data directory, with a copy of its log in the new directory `scratch`.
     ///
     /// # Errors
-    /// If the node runs, or the directory has no node or no readable log.
+    /// Fails if the node is running, or if the directory has no node or no readable log.
     pub fn open(data: &Path, scratch: &Path) -> Result<RecoverySource, NodeError> {
         let lock = lock(data)?;
         copy_files(data, scratch)?;
-        let copy = Folder::open_existing(scratch)?;
+        let copy = Directory::open_existing(scratch)?;
         let source = RecoverySource::new(copy.identity()?, copy.open_log()?, data.into());
         Ok(RecoverySource { _lock: lock, ..source })
     }
 
-    /// Makes a source of an open log, and the states in `states`.
+    /// Creates a source from an open log and the shard states under `states`.
     pub fn new(identity: Identity, log: Log, states: PathBuf) -> RecoverySource {
         RecoverySource { identity, log, states, _lock: None }
     }
@@ -101,8 +101,8 @@ impl RecoverySource {
     }
 
     /// Copies the files of a replica to the new directory `to`.
-    pub(super) fn copy_state(&self, shard: ShardId, to: &Path) -> Result<(), FolderError> {
-        let from = shard_folder(&self.states, shard);
+    pub(super) fn copy_state(&self, shard: ShardId, to: &Path) -> Result<(), DirectoryError> {
+        let from = shard_directory(&self.states, shard);
         if from.exists() {
             return copy_files(&from, to);
         }
@@ -111,7 +111,7 @@ impl RecoverySource {
     }
 }
 
-/// Calls `visit` with each entry that the log has from index `first` on.
+/// Calls `visit` for each log entry, starting at index `first`.
 pub(super) async fn for_each_entry(
     log: &mut ShardLog,
     first: u64,
@@ -126,7 +126,7 @@ pub(super) async fn for_each_entry(
     Ok(())
 }
 
-/// Returns the proposals in an entry of Raft.
+/// Returns the proposals in a Raft entry.
 pub(super) fn proposals(entry: &RaftEntry) -> io::Result<Vec<aspen_core::protocol::Entry>> {
     match &entry.payload {
         EntryPayload::Normal(proposal) => unpack(&proposal.0).map_err(io::Error::other),
@@ -134,7 +134,7 @@ pub(super) fn proposals(entry: &RaftEntry) -> io::Result<Vec<aspen_core::protoco
     }
 }
 
-fn lock(data: &Path) -> Result<Option<File>, FolderError> {
+fn lock(data: &Path) -> Result<Option<File>, DirectoryError> {
     ensure!(data.join("node.json").exists(), EmptySnafu { path: data });
     let Ok(lock) = File::open(data.join("lock")) else { return Ok(None) };
     ensure!(lock.try_lock_shared().is_ok(), InUseSnafu { path: data });
@@ -142,7 +142,7 @@ fn lock(data: &Path) -> Result<Option<File>, FolderError> {
 }
 
 /// Copies the files of a directory, without its subdirectories and its secrets.
-fn copy_files(from: &Path, to: &Path) -> Result<(), FolderError> {
+fn copy_files(from: &Path, to: &Path) -> Result<(), DirectoryError> {
     std::fs::create_dir_all(to).context(IoSnafu { what: "create", path: to })?;
     for file in from.read_dir().context(IoSnafu { what: "read", path: from })? {
         let file = file.context(IoSnafu { what: "read", path: from })?;

@@ -4,7 +4,8 @@
 //! lost node had committed. A prepare is resolved by the first of these that exists:
 //!
 //! 1. the decision in the coordinator's state;
-//! 2. a commit decision in the coordinator's log, which it forgot because all shards had applied it;
+//! 2. a commit decision in the coordinator's log, dropped from its state after all shards applied
+//!    it;
 //! 3. a commit in the log of another participant;
 //! 4. nothing: the prepare is rolled back.
 //!
@@ -14,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Functions;
 use aspen_core::ids::{Caller, ShardId, Timestamp, TxnId};
 use aspen_core::protocol::{Command, Entry};
@@ -27,7 +28,7 @@ use super::source::{for_each_entry, proposals};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DoubtfulTransaction {
     pub txn: TxnId,
-    /// The shard that lacks its part of the transaction.
+    /// The shard that is missing its part of the transaction.
     pub shard: ShardId,
     pub kind: DoubtKind,
 }
@@ -93,7 +94,7 @@ pub(super) async fn resolve(
         if known.is_none() && !(extent(shard).is_complete && extent(txn.coordinator).is_complete) {
             evidence.doubts.insert(DoubtfulTransaction { txn, shard, kind: DoubtKind::RolledBack });
         }
-        let known = known.filter(|_| !is_planted(Defect::AbortOnRecovery));
+        let known = known.filter(|_| !is_injected(Bug::AbortOnRecovery));
         let finish = known.unwrap_or_else(|| Decision::Abort.finish(txn, shard, prepare_id));
         let (stamp, command) = (shards[at].time, Command::Finish(finish));
         let (seed, caller) = (Default::default(), Caller::LOCAL);
@@ -104,7 +105,7 @@ pub(super) async fn resolve(
 }
 
 impl Evidence {
-    /// Takes a command from the log of `shard`. `pending` has each prepare that holds locks.
+    /// Processes a command from the log of `shard`. `pending` lists the prepares that hold locks.
     fn note(
         &mut self,
         shard: ShardId,

@@ -3,21 +3,21 @@
 //! ```text
 //! entry      1 .. 63  64 .. 127  128 ..
 //! n1         a        b          c
-//! n2         a        b          c        a majority of three has c at 128:
-//! n3         a        b          x        n3 stops itself, and says at which entry it began
+//! n2         a        b          c        two of the three voters have c at 128:
+//! n3         a        b          x        n3 stops and reports where it diverged
 //! ```
 //!
-//! Promises that a replica stops only when a majority of the voters has, at one entry that the
-//! replica has applied too, one digest other than the replica's. Digests are chained: once
-//! different, different for good. So the latest common entry shows a difference, and a search
-//! between that entry and the last entry known to be equal shows where it began. A replica that
-//! lags or restarts has fewer digests, never wrong ones. Without a majority (two voters; others
-//! that do not answer) nobody knows which replica is right: the status warns, and everything goes
-//! on. Leaves out the mark and the repair (`aspen-store`).
+//! Guarantees that a replica stops only when a quorum agrees on a different digest for an entry
+//! that it has applied. Digests are chained, so a divergence is permanent. It shows at the latest
+//! common entry, and a search back to the last known match finds where it began. A lagging or
+//! restarted replica has fewer digests but never wrong ones. Without a quorum (two voters, or
+//! unresponsive peers), the correct replica is unknown, so the status shows a warning and service
+//! continues. Out of scope: the marker file and repair (`aspen-store`).
 //!
-//! The same comparison confirms snapshots. A replica that computes otherwise must not hand its state to one
-//! that lags, is new or has lost its own: the two would outvote the one that is right. So a snapshot counts
-//! only once a majority has its digest, and until then the log keeps the entries that the others need.
+//! The same comparison confirms snapshots. A diverged replica must not send its state to a lagging,
+//! new or recovering one, because the two would outvote the correct replica. A snapshot is
+//! therefore valid only once a quorum agrees on its digest. Until then, the log retains the entries
+//! that others need.
 
 use std::collections::BTreeMap;
 
@@ -33,26 +33,26 @@ use crate::replica::parts::Replica;
 
 /// The results of one replica's comparisons so far.
 ///
-/// After a restart no earlier digests exist: a difference is found, but not its first entry, and then no
-/// local snapshot is trusted. The other shards of the node go on.
+/// Earlier digests are lost on restart. A divergence is still detected but cannot be located, so no
+/// local snapshot is trusted. The node's other shards keep running.
 #[derive(Default)]
 pub struct DigestCheck {
-    /// The last entry at which a majority, this replica included, had one digest.
+    /// The last entry at which a quorum including this replica agreed.
     agreed: Option<u64>,
-    /// The entry at which all voters were equal: until more is applied there is nothing to compare.
+    /// The entry at which all voters agreed. There is nothing to compare until more is applied.
     settled: Option<u64>,
 }
 
-/// The entries at which a replica is compared, and the voters that answered.
+/// The entries to compare and the voters that responded.
 struct Meeting {
-    /// The latest entry that this replica and a majority of others, if as many answer, have applied.
+    /// The latest entry applied by this replica and a quorum of peers, if enough respond.
     common: u64,
-    /// The latest entry that a majority with this replica, if as many answer, has applied.
+    /// The latest entry applied by a quorum including this replica, if enough respond.
     nearest: u64,
     peers: Vec<PeerDigests>,
 }
 
-/// A voter that answers, and its digests at the entries asked for.
+/// A responding voter and its digests at the requested entries.
 struct PeerDigests {
     id: NodeId,
     connection: PeerReplica,
@@ -61,23 +61,22 @@ struct PeerDigests {
 }
 
 impl DigestCheck {
-    /// Compares once, and takes a replica that is wrong out of service.
+    /// Runs one comparison and quarantines the replica if it has diverged.
     pub async fn run(&mut self, replica: &Replica) {
         if let Some(divergence) = self.compare(replica).await {
             replica.quarantine(divergence).await;
         }
     }
 
-    /// Returns true if there is nothing to compare: all voters were equal at the last entry applied
-    /// here.
+    /// Returns true if all voters agreed at the last locally applied entry.
     pub fn is_settled(&self, replica: &Replica) -> bool {
         let newest = replica.reader.digest_window().map(|(_, newest)| newest);
         newest.is_none() || newest == self.settled
     }
 
-    /// Confirms the state up to the latest entry at which this replica and `needed` others have one digest.
-    /// Where a digest differs, or too few answer, the state waits: the snapshot before it and the log have all
-    /// that others need.
+    /// Confirms the state up to the latest entry at which this replica and `needed` peers agree. If
+    /// digests differ or too few peers respond, the state remains unconfirmed; the previous
+    /// snapshot and the log cover what others need.
     fn confirm(&mut self, replica: &Replica, meeting: &Meeting, needed: usize) {
         let at = meeting.nearest;
         let Some(own) = own(replica, at) else { return };
@@ -94,7 +93,7 @@ impl DigestCheck {
         let members = replica.members();
         let (voters, needed, ours) = votes(me, &members);
         if voters == ours {
-            // Nobody else computes.
+            // There are no peers to compare with.
             (self.agreed, self.settled) = (Some(newest), Some(newest));
             replica.reader.confirm(newest);
             return None;
@@ -147,15 +146,15 @@ fn own(replica: &Replica, entry: u64) -> Option<Digest> {
     replica.reader.digests(&[entry]).first().copied().flatten()
 }
 
-/// Returns how many members vote, how many of them are a majority, and the votes of this replica.
+/// Returns the voter count, the quorum size, and this replica's number of votes.
 fn votes(me: NodeId, members: &BTreeMap<NodeId, (String, bool)>) -> (usize, usize, usize) {
     let voters = members.values().filter(|(_, votes)| *votes).count();
     let ours = members.get(&me).is_some_and(|(_, votes)| *votes);
     (voters, voters / 2 + 1, usize::from(ours))
 }
 
-/// Returns the entries at which this replica, which has applied up to `newest`, is compared with `many`
-/// and with `few` others. `None` if nobody answers.
+/// Returns the entries at which to compare this replica, which has applied up to `newest`, with
+/// `many` and with `few` peers. Returns `None` if no peer responds.
 async fn meet(
     asked: Vec<(NodeId, PeerReplica)>,
     newest: u64,
@@ -191,20 +190,20 @@ fn warning(
         }
         false => format!(
             "differs from {id} at entry {at}, digest {own} here and {theirs} there; no majority of \
-             {voters} voters tells who is right"
+             {voters} voters agrees on one state"
         ),
     }
 }
 
 impl PeerDigests {
-    /// Returns the voter's digest after an entry that it was asked for.
+    /// Returns the voter's digest at one of the requested entries.
     fn after(&self, entry: u64) -> Option<Digest> {
         let place = self.asked.iter().position(|asked| *asked == entry)?;
         self.digests.at.get(place).copied().flatten()
     }
 }
 
-/// Asks all at the same time for their digests at some entries; returns those that answer.
+/// Requests digests from all peers concurrently and returns the responses.
 async fn ask(peers: Vec<(NodeId, PeerReplica)>, at: Vec<u64>) -> Vec<PeerDigests> {
     let asked = peers.into_iter().map(async |(id, connection)| {
         let digests = connection.digests(at.clone()).await?;
@@ -213,8 +212,8 @@ async fn ask(peers: Vec<(NodeId, PeerReplica)>, at: Vec<u64>) -> Vec<PeerDigests
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Narrows down where the difference began, as far as both still have digests. Each round asks for
-/// some entries in between, so that three rounds suffice for all digests that a replica keeps.
+/// Narrows down the start of the divergence within the digests that both replicas retain. Each
+/// round samples several entries, so three rounds cover all retained digests.
 async fn narrow(found: &mut Divergence, replica: &Replica, peer: &PeerDigests) {
     loop {
         let kept = |window: Option<(u64, u64)>| window.map_or(u64::MAX, |(oldest, _)| oldest);
@@ -242,7 +241,7 @@ async fn narrow(found: &mut Divergence, replica: &Replica, peer: &PeerDigests) {
     }
 }
 
-/// Returns entries of `from..to`, evenly spread, the first and the last among them.
+/// Returns evenly spaced indexes in `from..to`, including the first and last.
 fn between(from: u64, to: u64) -> Vec<u64> {
     let Some(span) = to.checked_sub(from).filter(|span| *span > 0) else { return vec![] };
     let count = span.min(DIGESTS_ASKED_MAX as u64);

@@ -1,23 +1,23 @@
-//! Judging digests: which replica is wrong, if a majority can tell.
+//! Determines which replica has diverged, if a quorum of digests agree.
 //!
-//! Promises [`Verdict::Outvoted`] only if a majority of the voters has one digest other than ours.
+//! Guarantees [`Verdict::Outvoted`] only if a quorum agrees on a digest different from ours.
 
 use aspen_core::digest::Digest;
 use aspen_core::ids::NodeId;
 
-/// The verdict about the digests at one entry.
+/// The result of comparing the digests at one entry.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// No digest differs.
+    /// All digests match.
     Equal,
-    /// This voter differs. True if a majority has our digest.
+    /// Another voter differs. `is_majority` is true if a quorum has our digest.
     Split { other: (NodeId, Digest), is_majority: bool },
-    /// `others` other voters have `theirs`; they are a majority.
+    /// A quorum of `others` voters has the digest `theirs`.
     Outvoted { theirs: Digest, others: usize },
 }
 
-/// Judges the digests of others. A majority of the voters is `needed`; this replica has `ours`
-/// votes: one, or none as a learner.
+/// Compares our digest with the peers'. `needed` is the quorum size, and `ours` is 1 for a voter or
+/// 0 for a learner.
 pub fn judge(own: Digest, ours: usize, others: &[(NodeId, Digest)], needed: usize) -> Verdict {
     let have = |digest| others.iter().filter(|(_, other)| *other == digest).count();
     let differing = || others.iter().filter(|(_, digest)| *digest != own);

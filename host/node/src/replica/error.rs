@@ -1,6 +1,6 @@
-//! The refusals of a replica, and what each means to a client and to another node.
+//! Replica errors and their conversions to client and peer errors.
 //!
-//! Promises that the conversions stand here alone.
+//! All such conversions are defined here.
 
 use aspen_core::ids::NodeId;
 use aspen_core::protocol::ErrorReply;
@@ -10,14 +10,14 @@ use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 
 use crate::peer::LeaderReply;
 
-/// The reason why a replica did not do something that only a working leader can do.
+/// The reason an operation that requires a working leader failed.
 #[derive(Clone)]
 pub enum ReplicaError {
-    /// Another replica leads, or none. Nothing was proposed.
+    /// This replica is not the leader. Nothing was proposed.
     NotLeader(Option<(NodeId, String)>),
-    /// No majority answered within the time. Nothing was proposed.
+    /// No quorum responded in time. Nothing was proposed.
     NoMajority,
-    /// The replica is older than a stale read bears, and no leader tells what is missing.
+    /// The replica exceeds the read's staleness bound, and no leader is available to catch up from.
     TooOld { max_age_ms: u64 },
     /// Proposed; the entry may or may not commit.
     Unknown,
@@ -82,7 +82,7 @@ impl From<ReplicaError> for LeaderReply {
     }
 }
 
-/// Returns the refusal for a client whose request met a fault of this machine.
+/// Converts a local host fault into a client error.
 pub fn failed(fault: HostError) -> ErrorReply {
     let cause = std::error::Error::source(&fault).map(|cause| cause.to_string());
     ErrorReply::Failed { reason: format!("{fault}: {}", cause.unwrap_or_default()) }

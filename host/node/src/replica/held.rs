@@ -1,28 +1,29 @@
-//! The resources of a replica that must not stay: for a search for leaks.
+//! Counts a replica's temporary resources, for leak detection.
 //!
-//! Promises counts of one moment, but for the views. Leaves out the status (`status.rs`).
+//! Guarantees that all counts except views are taken atomically. Out of scope: replica status
+//! (`status.rs`).
 
 use aspen_core::two_phase::Decision;
 
 use crate::replica::parts::Replica;
 
-/// The resources of a replica that must not stay.
+/// Resources that a replica must eventually release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldResources {
     /// Open sessions.
     pub sessions: usize,
-    /// Leases, those behind a time to live included.
+    /// Leases, including those that implement a TTL.
     pub leases: usize,
-    /// Prepares of transactions across shards that are not finished.
+    /// Cross-shard transactions that are prepared but unfinished.
     pub prepared: usize,
-    /// Commits of such transactions that not every shard has done yet.
+    /// Cross-shard commits that some shards have not applied yet.
     pub commits: usize,
     /// Views for consistent scans.
     pub views: usize,
 }
 
 impl Replica {
-    /// Counts the resources of this replica that must not stay.
+    /// Counts this replica's temporary resources.
     pub async fn held(&self) -> Option<HeldResources> {
         let views = self.views.count();
         let held = self.reader.inspect(move |_, resident, _| {

@@ -1,12 +1,12 @@
-//! Handing the lead of a shard to another replica.
+//! Transfers a shard's leadership to another replica.
 //!
-//! Promises that the other replica is a voter; Raft makes sure that it has all entries before it
-//! leads. Leaves out when a node hands the lead over (`node.rs`, `periodic/leader_balancing.rs`).
+//! Guarantees that the target is a voter. Raft ensures that it has all entries before it takes
+//! over. Out of scope: when to transfer (`node.rs`, `periodic/leader_balancing.rs`).
 //!
-//! If the other replica never takes the lead, the old leader stays silent: openraft (0.10.0-alpha.37)
-//! sends no heartbeat and takes no request from the hand-over on. The shard still gets a leader,
-//! because the old one goes on copying entries and grants its vote: every voter gets all entries, hears
-//! nothing, and stands for election after its usual time.
+//! Once a transfer starts, openraft (0.10.0-alpha.37) stops sending heartbeats and accepting
+//! requests, even if the target never takes over. The shard still gets a leader, because the old
+//! one keeps replicating and grants its vote: every voter catches up and campaigns after its normal
+//! election timeout.
 
 use std::time::Duration;
 
@@ -22,23 +22,23 @@ use crate::limits::BALANCING_LAG_MAX;
 use crate::replica::parts::Replica;
 
 impl Replica {
-    /// Gives the lead to another voter, if this replica has the lead and another voter answers.
+    /// Transfers leadership if this replica is the leader and another voter is responsive.
     ///
-    /// In rolling restarts, voters of idle shards refused the lead until they had written an entry. (openraft with its store
-    /// in memory does not show this: the cause is not known.) So this writes an entry without effect first, and the lead
-    /// goes to a voter that has it.
+    /// In rolling restarts, voters on idle shards refused leadership until they had written an
+    /// entry. The cause is unknown; it does not occur with openraft's in-memory store. As a
+    /// workaround, this writes a no-op entry and picks a voter that has it.
     pub async fn hand_over(&self, limit: Duration) {
         let me = *self.raft.node_id();
         if self.leader() != Some(NodeId::new(me)) || !self.may_be_followed() {
             return;
         }
-        // Stopping goes on without a successor too: the others elect one.
+        // Shutdown proceeds without a successor; the other voters will elect one.
         if self.resume().await.is_err() {
             return;
         }
         let last = self.raft.metrics().borrow_watched().last_log_index;
         let entry = self.encoded_entry(Caller::LOCAL, None, Command::Noop);
-        // Nobody waits for its outcome: apply may have much to do.
+        // Do not wait for the outcome, because apply may have a backlog.
         if self.raft.client_write_ff(Proposal(entry), None).await.is_err() {
             return;
         }
@@ -52,14 +52,14 @@ impl Replica {
             { voters }.find(has_it)
         };
         let has_one = |metrics: &RaftMetrics<TypeConfig>| successor(metrics).is_some();
-        let told = self.raft.wait(Some(limit)).metrics(has_one, "another has the entry").await;
-        if let Some(to) = told.ok().as_ref().and_then(successor) {
+        let reported = self.raft.wait(Some(limit)).metrics(has_one, "another has the entry").await;
+        if let Some(to) = reported.ok().as_ref().and_then(successor) {
             let _ = self.give_to(NodeId::new(to), limit).await;
         }
     }
 
-    /// As the leader: returns false if all other voters are silent. A leader that took over a moment ago has not heard them
-    /// yet.
+    /// Returns false if all other voters are unresponsive. Allows for a new leader that has not
+    /// heard from them yet.
     fn may_be_followed(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -69,8 +69,8 @@ impl Replica {
         { voters }.any(|id| id != me && heard(id).is_none_or(|at| at.elapsed() <= lately))
     }
 
-    /// As the leader: returns the other voters that could take the lead at once, for they have
-    /// answered lately and lack next to nothing. Returns none while the members change.
+    /// Returns the voters that could take over immediately because they are responsive and nearly
+    /// caught up. Empty during a membership change. Leader only.
     pub fn successors(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -91,15 +91,14 @@ impl Replica {
         if is_settled { others.map(NodeId::new).collect() } else { vec![] }
     }
 
-    /// As the leader: gives the lead to voter `to`. Returns true if `to` has the lead within
-    /// `limit`.
+    /// Transfers leadership to voter `to`. Returns true if it takes over within `limit`.
     pub async fn give_to(&self, to: NodeId, limit: Duration) -> bool {
         let (me, to) = (*self.raft.node_id(), to.get());
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return false;
         }
-        let told = |m: &RaftMetrics<TypeConfig>| m.current_leader.is_some_and(|id| id != me);
-        let told = self.raft.wait(Some(limit)).metrics(told, "another leads").await;
-        told.is_ok_and(|metrics| metrics.current_leader == Some(to))
+        let reported = |m: &RaftMetrics<TypeConfig>| m.current_leader.is_some_and(|id| id != me);
+        let reported = self.raft.wait(Some(limit)).metrics(reported, "another leads").await;
+        reported.is_ok_and(|metrics| metrics.current_leader == Some(to))
     }
 }

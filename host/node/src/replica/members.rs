@@ -1,13 +1,13 @@
-//! The members and the leader of a replica's group, as the replica knows them.
+//! A replica's view of its group's membership and leader.
 //!
-//! Promises an answer at once; it may be old, unless a majority confirms it. Leaves out changes of
-//! the members (`placement/steer.rs`).
+//! Results are immediate but may be stale unless confirmed by a quorum. Out of scope: membership
+//! changes (`placement/steer.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use aspen_store::LogId;
 #[cfg(not(madsim))]
@@ -21,17 +21,17 @@ use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
 impl Replica {
-    /// Returns the time between two heartbeats of a leader.
+    /// Returns the heartbeat interval.
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.raft.config().heartbeat_interval)
     }
 
-    /// Notes that the leader has been heard now.
+    /// Records contact from the leader.
     pub fn note_leader(&self) {
         *self.heard.lock().expect("no panic while the lock is held") = Some(Instant::now());
     }
 
-    /// Returns true if the leader has been heard at most `limit` ago.
+    /// Returns true if this replica has heard from the leader within `limit`.
     pub fn heard_within(&self, limit: Duration) -> bool {
         let heard = *self.heard.lock().expect("no panic while the lock is held");
         heard.is_some_and(|heard| heard.elapsed() <= limit)
@@ -51,7 +51,7 @@ impl Replica {
         self.log.promise(acknowledged).await
     }
 
-    /// Returns the members: the address of each, and true for each that votes.
+    /// Returns each member's address and whether it is a voter.
     pub fn members(&self) -> BTreeMap<NodeId, (String, bool)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -63,14 +63,14 @@ impl Replica {
         membership.nodes().map(member).collect()
     }
 
-    /// Returns the number of voters; during a joint change, of the new voters.
+    /// Returns the number of voters, using the new configuration during a joint change.
     pub fn voter_count(&self) -> usize {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.membership().get_joint_config().last().map_or(0, BTreeSet::len)
     }
 
-    /// Returns the leader. A replica that has stopped knows none.
+    /// Returns the leader, if known. A stopped replica returns `None`.
     pub fn leader(&self) -> Option<NodeId> {
         if self.reader.failed().is_some() {
             return None;
@@ -78,8 +78,8 @@ impl Replica {
         self.raft.server_metrics().borrow_watched().current_leader.map(NodeId::new)
     }
 
-    /// Returns the leader if it has shown lately that it leads: by the answers of a majority on the
-    /// leader itself, by a message on another node. A leader that is dead or cut off counts no more.
+    /// Returns the leader if there is recent evidence of it: quorum responses on the leader, or a
+    /// message from it on a follower. Excludes a dead or partitioned leader.
     pub fn live_leader(&self) -> Option<NodeId> {
         let leader = self.leader()?;
         let lately = LEADER_SILENCE_MAX * self.heartbeat();
@@ -90,8 +90,8 @@ impl Replica {
         is_live.then_some(leader)
     }
 
-    /// As the leader: returns how long ago a majority surely followed it, and an entry that has every
-    /// write acknowledged before that moment. None before the leader has committed an entry of its own.
+    /// Returns an index covering every write acknowledged before a quorum last confirmed this
+    /// leader, and the time since then. `None` until it commits an entry in its own term.
     pub fn confirmed(&self) -> Option<(u64, Duration)> {
         let me = *self.raft.node_id();
         let metrics = self.raft.metrics();
@@ -102,7 +102,7 @@ impl Replica {
             return None;
         }
         let is_alone = metrics.membership_config.membership().voter_ids().eq([me]);
-        let ago = match is_alone || is_planted(Defect::ClaimFreshness) {
+        let ago = match is_alone || is_injected(Bug::ClaimFreshness) {
             true => Duration::ZERO,
             false => metrics.last_quorum_acked?.elapsed(),
         };
@@ -116,7 +116,7 @@ impl Replica {
         Some((leader, address))
     }
 
-    /// As the leader: returns the members that have answered lately.
+    /// Returns the members that have responded recently. Leader only.
     pub fn heard_from(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -126,7 +126,7 @@ impl Replica {
         heard.map(|(id, _)| NodeId::new(*id)).collect()
     }
 
-    /// As the leader: returns true if a member has nearly all of the log.
+    /// Returns true if a member is nearly caught up. Leader only.
     pub fn has_nearly_all(&self, id: NodeId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -135,8 +135,8 @@ impl Replica {
         matched.is_some_and(|log_id| log_id.index + CAUGHT_UP_LAG_MAX >= last)
     }
 
-    /// As the leader, confirmed by a majority: returns the committed members, and those that a
-    /// change under way takes away.
+    /// Returns the committed members, including any being removed, after confirming leadership with
+    /// a quorum.
     pub async fn confirmed_members(&self) -> Result<Vec<NodeId>, ReplicaError> {
         self.linearize().await?;
         let metrics = self.raft.metrics();

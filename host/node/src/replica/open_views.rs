@@ -1,15 +1,15 @@
-//! The open views of one replica: for scans that are consistent across shards.
+//! A replica's open views, used for consistent cross-shard scans.
 //!
-//! Promises that views are bounded in number and time, and that a gate is open again soon after
-//! [`GATE_MAX`], whatever happens to the node that asked. A view is only a way to read: no view is
-//! replicated, and all views end with the node or when the state is closed. Leaves out how a view
-//! comes about (`views/open.rs`).
+//! Guarantees that views are limited in number and lifetime, and that a gate reopens soon after
+//! [`GATE_MAX`] even if the requesting node fails. Views are read-only and not replicated; they are
+//! dropped when the node stops or the state is closed. Out of scope: opening a view
+//! (`views/open.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aspen_core::access::Ledger;
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Owner, ViewId};
 use aspen_net::{PoolSlot, SharedPool};
 use aspen_store::{Gate, LogId, PinnedView};
@@ -22,15 +22,15 @@ use crate::peer::Viewer;
 pub struct OpenViews {
     slots: SharedPool,
     inner: Mutex<Inner>,
-    /// Held while a view of all shards is opened from this replica: two of them at once would wait
-    /// for each other's gates.
+    /// Held while this replica opens a view of all shards. Concurrent opens would block on each
+    /// other's gates.
     pub opening: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct Inner {
     views: BTreeMap<ViewId, ShardView>,
-    /// Views that are over, and since when: a step that comes late pins none of them again, at another moment.
+    /// Closed views and their close times, so that a delayed step cannot pin them again later.
     over: BTreeMap<ViewId, Instant>,
     is_closed: bool,
 }
@@ -41,11 +41,11 @@ struct ShardView {
     slot: PoolSlot,
     /// Keeps the replica from applying, until the view is confirmed.
     gate: Option<Gate>,
-    /// The last entry that had to be applied for the view, of the term in which it was pinned; `None` if the view needed
-    /// no gate.
+    /// The last entry that had to be applied for the view, from the term in which it was pinned.
+    /// `None` if the view needed no gate.
     pinned_at: Option<LogId>,
     opened: Instant,
-    /// The time when the view was read last.
+    /// When the view was last read.
     used: Option<Instant>,
 }
 
@@ -68,7 +68,7 @@ impl Default for OpenViews {
 }
 
 impl OpenViews {
-    /// Returns this shard's part of a view, once it is confirmed, and notes that it is read.
+    /// Returns this shard's part of a confirmed view and records the access.
     pub fn find(&self, view: ViewId) -> Option<Arc<PinnedView>> {
         let mut inner = self.inner();
         let open = inner.views.get_mut(&view).filter(|open| open.gate.is_none())?;
@@ -76,21 +76,21 @@ impl OpenViews {
         Some(open.view.clone())
     }
 
-    /// Takes the slot for one more view, before the work of pinning it.
+    /// Reserves a slot for a view before doing the work of pinning it.
     pub fn reserve(&self, viewer: Viewer) -> Option<PoolSlot> {
         match viewer.backs_up {
-            _ if is_planted(Defect::UnsharedViews) => self.slots.take(Owner::ADMIN),
+            _ if is_injected(Bug::UnsharedViews) => self.slots.take(Owner::ADMIN),
             true => self.slots.take_reserved(viewer.owner),
             false => self.slots.take(viewer.owner),
         }
     }
 
-    /// Returns the number of views of each owner.
+    /// Returns the number of views per owner.
     pub fn held(&self) -> Ledger {
         self.slots.held()
     }
 
-    /// Forgets the views of an owner.
+    /// Closes an owner's views.
     pub fn release(&self, owner: Owner) {
         let owned =
             |(view, open): (&ViewId, &ShardView)| (open.slot.owner() == owner).then_some(*view);
@@ -98,22 +98,22 @@ impl OpenViews {
         owned.into_iter().for_each(|view| self.close(view));
     }
 
-    /// Forgets a view.
+    /// Closes a view.
     pub fn close(&self, view: ViewId) {
         let open = self.inner().views.remove(&view);
         if open.as_ref().is_some_and(|open| open.pinned_at.is_some()) {
             self.refuse(view);
         }
-        // Outside of the lock: it closes a file.
+        // Drop outside the lock, because this closes a file.
         drop(open);
     }
 
-    /// Lets no step that comes late pin a view.
+    /// Prevents a delayed step from pinning a view.
     pub fn refuse(&self, view: ViewId) {
         self.inner().over.insert(view, Instant::now());
     }
 
-    /// Forgets the views that are over.
+    /// Closes expired views.
     pub fn expire(&self) {
         let now = Instant::now();
         let mut inner = self.inner();
@@ -126,7 +126,7 @@ impl OpenViews {
         drop(over);
     }
 
-    /// Forgets all views and takes no more: the state is about to be closed.
+    /// Closes all views and rejects new ones, in preparation for closing the state.
     pub fn end(&self) {
         let views = {
             let mut inner = self.inner();
@@ -141,8 +141,8 @@ impl OpenViews {
         self.inner().views.len()
     }
 
-    /// Keeps a view, unless the view is over. A step that comes twice pins twice: the first view stays, for others
-    /// may have gone on from it.
+    /// Stores a view unless it was already closed. If a duplicate step pins it again, the first is
+    /// kept, because others may already rely on it.
     pub fn insert(
         &self,
         id: ViewId,
@@ -165,12 +165,12 @@ impl OpenViews {
         }
     }
 
-    /// Returns true if a view is pinned and waits for its confirmation.
+    /// Returns true if a view is pinned and awaiting confirmation.
     pub fn is_pinned(&self, view: ViewId) -> bool {
         self.inner().views.get(&view).is_some_and(|open| open.gate.is_some())
     }
 
-    /// Opens the gate of a view; returns where the view was pinned. `None` if the gate opened before its time.
+    /// Opens a view's gate and returns where it was pinned, or `None` if the gate opened early.
     pub fn open_gate(&self, view: ViewId) -> Option<LogId> {
         let mut inner = self.inner();
         let open = inner.views.get_mut(&view)?;

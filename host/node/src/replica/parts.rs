@@ -1,7 +1,6 @@
-//! A replica: its shard, its member of the Raft group, its storage, and the times that it
-//! remembers.
+//! A replica's fields: its shard, Raft instance, storage and timestamps.
 //!
-//! Leaves out the actions of a replica: the other files of this room add them.
+//! Out of scope: replica operations, which the other files in this module implement.
 
 use std::sync::Mutex;
 
@@ -10,9 +9,9 @@ use aspen_store::{Raft, ShardLog, StateReader, TypeConfig};
 use openraft::raft::linearizable_read::Linearizer;
 use tokio::time::Instant;
 
+use super::batches::Batches;
 use super::error::ReplicaError;
 use super::open_views::OpenViews;
-use super::packs::Packs;
 use super::rate::Rate;
 use super::read_rounds::ReadRounds;
 use super::snapshot_slots::{IncomingSnapshot, OutgoingSnapshot};
@@ -31,24 +30,24 @@ pub struct Replica {
     pub outgoing: OutgoingSnapshot,
     /// The connections to the shard's other replicas.
     pub net: ShardNetwork,
-    /// The time when the latest read began that found this replica up to date.
+    /// Start time of the latest read that found this replica up to date.
     pub(super) fresh: Mutex<Option<Instant>>,
-    /// The time when the leader was last heard.
+    /// When this replica last heard from the leader.
     pub(super) heard: Mutex<Option<Instant>>,
-    /// The time when this replica, as the leader, had a majority or proposed.
+    /// When this replica last had a quorum or proposed as the leader.
     pub(super) served: Mutex<Option<Instant>>,
-    /// Held while the end of a gap without service is proposed.
+    /// Held while proposing the entry that closes a service gap.
     pub(super) resuming: tokio::sync::Mutex<()>,
     pub(super) read_rounds: ReadRounds<Result<Linearizer<TypeConfig>, ReplicaError>>,
-    pub(super) packs: Packs,
+    pub(super) batches: Batches,
     pub(super) clock: ShardClock,
-    /// A disagreement that is not this replica's fault for certain.
+    /// A digest mismatch that cannot be attributed to this replica with certainty.
     pub(super) warning: Mutex<Option<String>>,
-    /// The rate at which the replica applies.
+    /// The replica's apply rate.
     pub rate: Rate,
-    /// Views of the replica that stay open.
+    /// The replica's open views.
     pub views: OpenViews,
-    /// The clients that wait for changes.
+    /// The clients waiting for changes.
     pub watchers: Watchers,
 }
 
@@ -77,7 +76,7 @@ impl Replica {
             served,
             resuming,
             read_rounds: ReadRounds::default(),
-            packs: Packs::default(),
+            batches: Batches::default(),
             clock,
             warning,
             rate,
@@ -86,7 +85,7 @@ impl Replica {
         }
     }
 
-    /// Ends the open views and the membership in the group, and closes the state.
+    /// Closes open views, shuts down Raft, and closes the state.
     pub async fn close(&self) {
         self.views.end();
         // Fails only when the group has stopped already.

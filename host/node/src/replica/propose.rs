@@ -1,7 +1,7 @@
-//! Making entries, and proposing them on a replica.
+//! Creates and proposes log entries.
 //!
-//! Promises that a refusal other than [`ReplicaError::Unknown`] means that nothing was proposed, and that an
-//! entry is not before those that are applied (`clock.rs`).
+//! Guarantees that any error other than [`ReplicaError::Unknown`] means nothing was proposed, and
+//! that an entry's timestamp is no earlier than those already applied (`clock.rs`).
 
 use std::time::Duration;
 
@@ -15,32 +15,32 @@ use crate::replica::parts::Replica;
 use crate::replica::raft_write::raft_write;
 
 impl Replica {
-    /// Returns the time of an entry that is made now.
+    /// Returns the timestamp that a new entry would get.
     pub fn now(&self) -> Timestamp {
         self.clock.now(self.reader.entry_time())
     }
 
-    /// Lets the next entries be no earlier than `time`, which a client knows from another shard.
-    /// Returns the time to wait before trying again: see `ShardClock::follow`.
+    /// Advances the shard's clock to `time`, which a client saw on another shard. Returns how long
+    /// to wait before retrying; see `ShardClock::follow`.
     pub fn follow(&self, time: Timestamp, allowance: Duration) -> Option<Duration> {
         let last = self.reader.entry_time();
         if time > last { self.clock.follow(last, time, allowance) } else { None }
     }
 
-    /// Returns [`Self::now`], and lets no later entry be before it, even if the machine's clock
-    /// steps back.
+    /// Returns [`Self::now`] and makes it a lower bound for later entries, even if the system clock
+    /// steps backward.
     pub fn fix_now(&self) -> Timestamp {
         let now = self.now();
         self.clock.now(now);
         now
     }
 
-    /// Returns an entry as this node proposes it now.
+    /// Creates an entry for this node to propose now.
     pub fn entry(&self, caller: Caller, request: Option<RequestId>, command: Command) -> Entry {
         Entry { stamp: self.now(), seed: rand::random(), caller, tenant: None, request, command }
     }
 
-    /// As [`Self::entry`], encoded.
+    /// Like [`Self::entry`], but encoded.
     pub fn encoded_entry(
         &self,
         caller: Caller,
@@ -55,16 +55,17 @@ impl Replica {
         self.propose_at(entry).await.map(|(_, outcome)| outcome)
     }
 
-    /// As [`Self::propose`], with the entry's place in the log.
+    /// Like [`Self::propose`], but also returns the log index.
     pub async fn propose_at(&self, entry: Bytes) -> Result<(LogIndex, Bytes), ReplicaError> {
         self.resume().await?;
         let (index, mut outcomes) = Box::pin(raft_write(&self.raft, entry)).await?;
         Ok((index, outcomes.pop().ok_or(ReplicaError::Unknown)?))
     }
 
-    /// As [`Self::propose`], in one pack with the entries that wait at this moment. All members must know packs.
-    pub async fn propose_packed(&self, entry: Bytes) -> Result<Bytes, ReplicaError> {
+    /// Like [`Self::propose`], but batched with concurrent proposals. All members must support
+    /// batches.
+    pub async fn propose_batched(&self, entry: Bytes) -> Result<Bytes, ReplicaError> {
         self.resume().await?;
-        self.packs.propose(&self.raft, entry).await
+        self.batches.propose(&self.raft, entry).await
     }
 }

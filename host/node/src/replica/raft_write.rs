@@ -1,6 +1,6 @@
-//! One proposal to Raft, until its outcomes are known.
+//! Submits a proposal to Raft and waits for its outcomes.
 //!
-//! Promises that a refusal other than [`ReplicaError::Unknown`] means that nothing was proposed.
+//! Guarantees that any error other than [`ReplicaError::Unknown`] means nothing was proposed.
 
 use aspen_core::ids::LogIndex;
 use aspen_store::{Proposal, Raft};
@@ -10,7 +10,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use super::error::ReplicaError;
 use crate::limits::WRITE_WAIT;
 
-/// Proposes an encoded entry or a pack. Returns the place in the log, and the encoded outcome of each entry.
+/// Proposes an encoded entry or batch. Returns the log index and each entry's encoded outcome.
 pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Bytes>), ReplicaError> {
     match tokio::time::timeout(WRITE_WAIT, raft.client_write(Proposal(bytes))).await {
         Ok(Ok(response)) => Ok((LogIndex::new(response.log_id.index), response.data.0)),

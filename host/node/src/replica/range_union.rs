@@ -1,6 +1,7 @@
-//! The union of key ranges: one search tells if a key lies in any of them.
+//! A union of key ranges that tests membership with a single lookup.
 //!
-//! Promises disjoint parts in order of keys. Leaves out the removal of a range: the owner makes a new union.
+//! Guarantees disjoint intervals in key order. Out of scope: removing a range, which requires
+//! rebuilding the union.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -30,7 +31,7 @@ impl RangeUnion {
         self.parts.insert(start, end);
     }
 
-    /// Returns true if a range has the key.
+    /// Returns true if any range contains the key.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start_of_part(key).is_some()
     }

@@ -1,8 +1,8 @@
-//! The rate of a replica: how many entries it applied each second, lately.
+//! A replica's recent apply rate, in entries per second.
 //!
-//! Promises a figure over the last [`RATE_WINDOW`] that costs an idle replica next to nothing: the
-//! node notes the last applied entry of each replica now and then, and the rate is the slope.
-//! Entries that came with a snapshot count as applied.
+//! The rate covers the last [`RATE_WINDOW`] and is almost free for idle replicas: the node
+//! periodically samples each applied index and computes the slope. Entries received in a snapshot
+//! count as applied.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use crate::limits::RATE_WINDOW;
 
-/// The last applied entries, and when each was noted.
+/// Timestamped samples of the applied index.
 #[derive(Debug, Default)]
 pub struct Rate(Mutex<VecDeque<(Instant, u64)>>);
 
 impl Rate {
-    /// Notes that entry `applied` is the last applied one.
+    /// Records a sample of the applied index.
     pub fn note(&self, now: Instant, applied: u64) {
         let mut notes = self.0.lock().expect("no panic under the lock");
         let is_old = |(at, _): &(Instant, u64)| now.duration_since(*at) > RATE_WINDOW;
@@ -27,8 +27,7 @@ impl Rate {
         notes.push_back((now, applied));
     }
 
-    /// Returns the entries applied each second from the oldest note to now, rounded down; 0 without
-    /// a note.
+    /// Returns entries per second since the oldest sample, rounded down, or 0 if there is none.
     pub fn per_second(&self, now: Instant, applied: u64) -> u64 {
         let notes = self.0.lock().expect("no panic under the lock");
         let Some((since, before)) = notes.front() else { return 0 };
@@ -48,7 +47,7 @@ mod tests {
         assert_eq!(rate.per_second(at(0), 700), 0, "nothing is known yet");
         (0..=4).for_each(|second| rate.note(at(second), 700 + 100 * second));
         assert_eq!(rate.per_second(at(4), 1100), 100);
-        // Nothing more is applied: the old notes go.
+        // With no new entries, the old samples age out.
         (5..=20).for_each(|second| rate.note(at(second), 1100));
         assert_eq!(rate.per_second(at(20), 1100), 0);
         assert_eq!(rate.0.lock().unwrap().len() as u64, RATE_WINDOW.as_secs() + 1);

@@ -1,12 +1,12 @@
-//! Reads on a replica: waiting until the state is as fresh as a read asks.
+//! Waits until a replica's state is fresh enough for a read.
 //!
-//! Promises that a read after [`Replica::ready`] sees every write that was acknowledged before the
-//! call, or, if the read may be stale, a state of the age that the read allows. This machine's own
-//! clock measures the age, so the clocks of other machines do not matter.
+//! Guarantees that a read after [`Replica::ready`] sees every write acknowledged before the call
+//! or, for a stale read, a state within its staleness bound. Staleness is measured on the local
+//! clock, so clock skew does not matter.
 
 use std::time::Duration;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use aspen_core::protocol::Consistency;
 use aspen_store::{LogId, TypeConfig};
@@ -20,7 +20,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
 impl Replica {
-    /// Waits until a read of the state is as fresh as `consistency` asks.
+    /// Waits until the state is as fresh as `consistency` requires.
     pub async fn ready(&self, consistency: Consistency) -> Result<(), ReplicaError> {
         let begun = Instant::now();
         let ready = async {
@@ -45,7 +45,7 @@ impl Replica {
         })
     }
 
-    /// Returns a time at which this replica was up to date: less than `age_max` ago.
+    /// Returns a time within the last `age_max` at which this replica was up to date.
     pub async fn up_to_date_at(&self, age_max: Duration) -> Result<Instant, ReplicaError> {
         let now = Instant::now();
         if let Some(age) = self.age(now).filter(|age| *age < age_max) {
@@ -54,8 +54,7 @@ impl Replica {
         self.ready(Consistency::Stale { max_age_ms: 0 }).await.map(|()| now)
     }
 
-    /// Notes that this replica is as of `as_of` once it has applied entry `index`; gives up after
-    /// `limit`.
+    /// Waits up to `limit` for `index` to be applied, then marks the replica current as of `as_of`.
     pub async fn note_fresh(&self, index: u64, as_of: Instant, limit: Duration) {
         let wait = self.raft.wait(Some(limit));
         if wait.applied_index_at_least(Some(index), "freshness").await.is_ok() {
@@ -68,7 +67,7 @@ impl Replica {
         *fresh = (*fresh).max(Some(as_of));
     }
 
-    /// Replaces a result by an error if the replica was found to be wrong meanwhile.
+    /// Replaces a result with an error if the replica has failed in the meantime.
     pub fn unless_failed<T>(&self, result: Result<T, ReplicaError>) -> Result<T, ReplicaError> {
         match self.reader.failed() {
             Some(reason) => Err(ReplicaError::Stopped(reason)),
@@ -78,28 +77,29 @@ impl Replica {
 
     /// Returns true if this replica was up to date at most `max_age_ms` before `now`.
     fn is_fresh(&self, now: Instant, max_age_ms: u64) -> bool {
-        // After a restart the age is unknown until a leader answers. Only an unbounded read accepts that.
+        // After a restart, staleness is unknown until a leader responds. Only an unbounded read
+        // accepts that.
         max_age_ms == u64::MAX
             || self.age(now).is_some_and(|age| age <= Duration::from_millis(max_age_ms))
     }
 
-    /// Returns the time since this replica was up to date; `None`: it never was, or has stopped.
+    /// Returns the time since this replica was up to date, or `None` if it never was or has
+    /// stopped.
     fn age(&self, now: Instant) -> Option<Duration> {
         let fresh = *self.fresh.lock().expect("no panic while the lock is held");
         let noted = fresh.map(|fresh| now.saturating_duration_since(fresh));
-        // A leader knows without being asked.
+        // A leader can determine its freshness locally.
         let applied = self.reader.status().applied.map(|log_id| log_id.index);
         let own = self.confirmed().filter(|(index, _)| applied >= Some(*index)).map(|(_, ago)| ago);
         let age = noted.into_iter().chain(own).min();
-        // A replica that has stopped cannot be fresh for long, but it must not answer at all.
+        // A stopped replica would soon become stale, but it must not serve reads at all.
         let is_running = self.raft.metrics().borrow_watched().running_state.is_ok();
         age.filter(|_| is_running)
     }
 
     /// Waits until a read of the state sees every write acknowledged before this was called.
     pub(super) async fn linearize(&self) -> Result<(), ReplicaError> {
-        if is_planted(Defect::StaleRead) && self.leader() == Some(NodeId::new(*self.raft.node_id()))
-        {
+        if is_injected(Bug::StaleRead) && self.leader() == Some(NodeId::new(*self.raft.node_id())) {
             return Ok(());
         }
         let linearizer = self.read_rounds.share(|| self.linearizer()).await?;
@@ -110,23 +110,23 @@ impl Replica {
         ready.map(|_| ()).map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))
     }
 
-    /// As the leader: returns the point up to which a read has to wait.
+    /// Returns the log position that a read must wait for. Leader only.
     async fn linearizer(&self) -> Result<Linearizer<TypeConfig>, ReplicaError> {
         Ok(self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?)
     }
 
-    /// As the leader: returns the index that has every write acknowledged before this was called.
+    /// Returns an index that covers every write acknowledged before this call. Leader only.
     pub async fn read_index(&self) -> Result<u64, ReplicaError> {
         Ok(self.leads().await?.index)
     }
 
-    /// As the leader, which the replica was for a moment during this: returns an entry of the
-    /// leader's own term with every write acknowledged before this was called.
+    /// Confirms that this replica was the leader at some point during the call. Returns an entry
+    /// from its term that covers every write acknowledged before the call.
     pub async fn leads(&self) -> Result<LogId, ReplicaError> {
         Ok(*self.linearizer().await?.read_log_id().log_id())
     }
 
-    /// As [`Self::leads`], and waits until that entry is applied here.
+    /// Like [`Self::leads`], but also waits for that entry to be applied locally.
     pub async fn leads_and_has_all(&self) -> Result<LogId, ReplicaError> {
         let has_all = Box::pin(async {
             let linearizer = self.linearizer().await?;
@@ -138,7 +138,7 @@ impl Replica {
         self.unless_failed(has_all.unwrap_or(Err(ReplicaError::NoMajority)))
     }
 
-    /// As [`Self::linearize`], on a replica that need not lead.
+    /// Like [`Self::linearize`], but also works on a follower.
     async fn catch_up(&self) -> Result<(), ReplicaError> {
         let me = NodeId::new(*self.raft.node_id());
         let index = match self.leader_address() {

@@ -1,23 +1,24 @@
-//! Reads that share one question to Raft: up to which entry must a read wait?
+//! Shares one Raft read index request among concurrent reads.
 //!
 //! ```text
 //! reads     a      b  c     d
 //! rounds    |-- 1: a --|-- 2: b, c --|-- 3: d --|
 //! ```
 //!
-//! Promises that a read takes the answer of a round that began after the read did, so the answer covers every write that
-//! was acknowledged before the read (Ongaro, "Consensus: Bridging Theory and Practice", section 6.4). A failure is an
-//! answer too: no read waits for more than two rounds. Leaves out the question (`read.rs`).
+//! Guarantees that a read uses a round that started after it did, so the result covers every write
+//! acknowledged before the read (Ongaro, "Consensus: Bridging Theory and Practice", section 6.4).
+//! Failures are shared too, so no read waits for more than two rounds. Out of scope: the request
+//! itself (`read.rs`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Mutex;
 
-/// The rounds of one replica, whose answers are a `T`.
+/// A replica's read rounds, each of which yields a `T`.
 pub struct ReadRounds<T> {
     /// The number of rounds that have begun.
     begun: AtomicU64,
-    /// The number and the answer of the last round that came to its end. Locked during a round.
+    /// The number and result of the last completed round. Locked during a round.
     last: Mutex<Option<(u64, T)>>,
 }
 
@@ -28,7 +29,7 @@ impl<T> Default for ReadRounds<T> {
 }
 
 impl<T: Clone> ReadRounds<T> {
-    /// Returns the answer of a round that begins after this call: of another caller's, or of `ask`.
+    /// Returns the result of a round that starts after this call, running `ask` if necessary.
     pub async fn share<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
         let before = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
@@ -38,7 +39,7 @@ impl<T: Clone> ReadRounds<T> {
             return answer.clone();
         }
         let round = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        // Boxed: few callers ask, and the question is large.
+        // Boxed because the future is large and few callers run it.
         let answer = Box::pin(ask()).await;
         *last = Some((round, answer.clone()));
         answer

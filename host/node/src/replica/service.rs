@@ -1,9 +1,10 @@
-//! Gaps in the service of a shard: times in which no leader with a majority answered.
+//! Service gaps: periods in which a shard had no leader with a quorum.
 //!
-//! Promises that the first entry after a gap is [`Command::Resume`], which gives leases time to be kept alive,
-//! unless no lease needs that. A gap ends when this replica proposes, or leads with a majority; it began when
-//! the replica last heard a leader, or led. A replica that was just opened does not know, and says so: then
-//! the gap counts from the last entry. Leaves out what a gap changes (`aspen_core::state::Leases`).
+//! Guarantees that the first entry after a gap is [`Command::Resume`], which gives leases a grace
+//! period, unless no lease needs one. A gap starts when this replica last heard from a leader or
+//! was one, and ends when it proposes or leads with a quorum. A newly opened replica reports the
+//! start as unknown, so the gap is measured from the last entry. Out of scope: the effect on leases
+//! (`aspen_core::state::Leases`).
 
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
 impl Replica {
-    /// As the leader, with a majority: notes that the shard has service, unless a gap has to be ended first.
-    /// Returns true if so.
+    /// Returns true if a gap must be closed first; otherwise records that the shard is in service.
+    /// Call only on a leader with a quorum.
     pub fn must_resume(&self) -> bool {
         let is_served = self.has_majority();
         let has_gap = self.gap().is_some();
@@ -32,8 +33,8 @@ impl Replica {
         is_served && has_gap
     }
 
-    /// Proposes the entry that ends a gap, if there is one. Every later proposal is behind it in the log.
-    /// Fails while the shard has no majority.
+    /// Proposes the entry that closes a gap, if any, ahead of all later proposals. Fails if the
+    /// shard has no quorum.
     pub async fn resume(&self) -> Result<(), ReplicaError> {
         if self.gap().is_none() {
             return Ok(());
@@ -41,13 +42,13 @@ impl Replica {
         Box::pin(self.end_gap()).await
     }
 
-    /// Does the work of [`Self::resume`]. Boxed there: large, and rarely needed.
+    /// The slow path of [`Self::resume`], which boxes it because it is large and rarely needed.
     async fn end_gap(&self) -> Result<(), ReplicaError> {
         let _one = self.resuming.lock().await;
         if self.gap().is_none() {
             return Ok(());
         }
-        // Raft takes no entry without a majority: the gap goes on.
+        // Raft accepts no entries without a quorum, so the gap continues.
         let leads = tokio::time::timeout(RESUME_WAIT, Box::pin(self.leads())).await;
         leads.unwrap_or(Err(ReplicaError::NoMajority))?;
         let has_all = tokio::time::timeout(RESUME_WAIT, Box::pin(self.linearize())).await;
@@ -64,7 +65,7 @@ impl Replica {
         Ok(())
     }
 
-    /// As the leader: returns true if a majority has answered lately.
+    /// Returns true if a quorum has responded recently. Leader only.
     pub fn has_majority(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -73,7 +74,7 @@ impl Replica {
         is_alone || acked.is_some_and(|acked| acked.elapsed() <= 3 * self.heartbeat())
     }
 
-    /// As the leader: returns the time without service until now, if it is longer than a leader is silent.
+    /// Returns the length of the current gap, if it exceeds a leader's normal silence. Leader only.
     fn gap(&self) -> Option<Duration> {
         let is_leader = || self.leader() == Some(NodeId::new(*self.raft.node_id()));
         let served = *self.served.lock().expect("no panic while the lock is held");

@@ -1,20 +1,19 @@
-//! Snapshots in transit: pieces that come in for this replica, and pieces that others fetch from
-//! it.
+//! Receives snapshot chunks and serves them to other replicas.
 //!
-//! A snapshot arrives in pieces, in order, into a temporary file. A repeated piece changes nothing, and
-//! the first piece of another snapshot starts over. Promises that only a whole file with the right
+//! Chunks are written in order to a temporary file. Duplicates are ignored, and the first chunk of
+//! a different snapshot restarts the transfer. Guarantees that only a complete file with a valid
 //! checksum is installed (by `aspen-store`).
 
 use aspen_store::Snapshot;
 use openraft::LogIdOptionExt;
 use tokio::time::Instant;
 
-use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_HURRY};
+use crate::limits::{SNAPSHOT_BOOST, SNAPSHOT_CHUNK_BYTES};
 use crate::peer::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
 use crate::replica::parts::Replica;
 
 impl Replica {
-    /// Takes a piece of a snapshot from the leader, and installs the snapshot after the last piece.
+    /// Accepts a chunk from the leader, and installs the snapshot after the last one.
     pub async fn receive(&self, chunk: SnapshotChunk) -> Result<SnapshotProgress, String> {
         let SnapshotChunk { vote, meta, bytes, checksum, offset, data } = chunk;
         let mut slot = self.incoming.0.lock().await;
@@ -44,8 +43,8 @@ impl Replica {
         installed.map(SnapshotProgress::Installed).map_err(|error| error.to_string())
     }
 
-    /// Returns a piece of this replica's snapshot. If the snapshot does not reach far enough,
-    /// returns `None` and makes a new one: the other replica asks again.
+    /// Returns a chunk of this replica's snapshot. If the snapshot is too old, starts a new one and
+    /// returns `None` so that the peer retries.
     pub async fn snapshot_part(
         &self,
         wanted: SnapshotPartRequest,
@@ -60,7 +59,7 @@ impl Replica {
                 let current = self.raft.get_snapshot().await.map_err(|error| error.to_string())?;
                 let reaches = |it: &Snapshot| it.meta.last_log_id.index() >= Some(at_least);
                 let Some(current) = current.filter(reaches) else {
-                    self.reader.need_snapshot(SNAPSHOT_HURRY);
+                    self.reader.need_snapshot(SNAPSHOT_BOOST);
                     let asked = self.raft.trigger().snapshot().await;
                     return asked.map(|()| None).map_err(|error| error.to_string());
                 };

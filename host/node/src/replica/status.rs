@@ -1,7 +1,7 @@
-//! The status of a replica, and taking a wrong one out of service.
+//! Replica status, and quarantine of diverged replicas.
 //!
-//! Promises a status at once, also of a replica that has failed or does not run yet. Leaves out how
-//! a wrong replica is found (`digest_check.rs`).
+//! Guarantees an immediate status, even for a replica that has failed or not yet started. Out of
+//! scope: divergence detection (`digest_check.rs`).
 
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
 use aspen_core::protocol::ReplicaStatus;
@@ -20,7 +20,7 @@ impl Replica {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let state = self.reader.status();
-        // Raft's metrics may be of before the latest entries were applied.
+        // Raft's metrics may lag behind the applied entries.
         let last = metrics.last_log_index.max(self.log.last().map(|log_id| log_id.index));
         let applied = state.applied.map_or(0, |log_id| log_id.index);
         // A received snapshot is published before Raft purges the log that it replaces, and before
@@ -51,7 +51,7 @@ impl Replica {
         }
     }
 
-    /// As the leader: returns the number of entries that each member lacks.
+    /// Returns each member's lag in entries. Leader only.
     pub fn member_lag(&self) -> Vec<(NodeId, u64)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -62,7 +62,7 @@ impl Replica {
             .collect()
     }
 
-    /// Returns the status of a replica of `shard` that does not run yet, for `reason`.
+    /// Returns the status of a replica that has not started yet because of `reason`.
     pub fn status_of_waiting(shard: ShardId, reason: String) -> ReplicaStatus {
         ReplicaStatus { shard, failed: Some(reason), ..ReplicaStatus::default() }
     }
@@ -78,7 +78,7 @@ impl Replica {
         *warning = text;
     }
 
-    /// Takes the replica out of service, durably: it neither leads nor votes nor answers any more.
+    /// Durably takes the replica out of service. It no longer leads, votes or serves requests.
     pub async fn quarantine(&self, divergence: Divergence) {
         self.warn(None);
         self.reader.quarantine(divergence).await;

@@ -1,13 +1,14 @@
-//! The clients that wait for changes of a shard, and the one task that reads the change log for all of them.
+//! A shard's watchers, and the single task that reads the change log for all of them.
 //!
 //! ```text
-//! applied r42: b, c     one task reads r42     a..b waits on
+//! applied r42: b, c     one task reads r42     a..b keeps waiting
 //!                                              b..d is woken, and reads r42 itself
 //! ```
 //!
-//! Promises that apply wakes one task and that change sets are read once, however many clients wait; that changes which nobody
-//! waits for cost one search each; and that nobody is left asleep: a range is compared with every change set after the revision
-//! that its client has seen. Leaves out the pages that clients get (`requests/changes.rs`).
+//! Guarantees that apply wakes one task and that change sets are scanned once, regardless of the
+//! number of watchers. An unwatched change costs one lookup. No wakeup is lost, because a range is
+//! checked against every change set after its client's revision. Out of scope: response pages
+//! (`requests/changes.rs`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -24,11 +25,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::range_union::RangeUnion;
 use crate::limits::{CHANGES_PAUSE, CHANGES_PAUSE_EACH, CHANGES_READ_BYTES};
 
-/// All who wait for changes of one shard.
+/// All watchers of one shard.
 #[derive(Default)]
 pub struct Watchers {
     waiting: Mutex<Waiting>,
-    /// Held by the one who reads for all.
+    /// Held by the watcher that reads on behalf of all.
     reading: tokio::sync::Mutex<()>,
 }
 
@@ -37,32 +38,33 @@ struct Waiting {
     /// All ranges were compared with the change sets up to this revision.
     through: Revision,
     ranges: BTreeMap<u64, (KeyRange, oneshot::Sender<Revision>)>,
-    /// Has the keys of all `ranges`, and of some that have left.
+    /// Covers all `ranges`, and possibly some that were removed.
     watched: RangeUnion,
-    /// The number of the next one who waits.
+    /// The next watcher's id.
     next: u64,
-    /// The time before which the change log is not read again: what comes until then is read at once.
+    /// The earliest time for the next change log read. Changes until then are read together.
     pause: Option<Instant>,
 }
 
-/// The end of a wait.
+/// The result of a wait.
 pub struct WaitEnd {
-    /// No key of the range changed up to this revision.
+    /// No key in the range changed up to this revision.
     pub unchanged: Revision,
-    /// Keys of the range may have changed after it.
+    /// True if keys in the range may have changed after that revision.
     pub is_woken: bool,
 }
 
-/// One who waits. Dropping it ends the wait.
+/// A registered watcher. Dropping it cancels the wait.
 struct Watcher<'a> {
     watchers: &'a Watchers,
     number: u64,
-    /// Receives the revision up to which no key of the range changed.
+    /// Receives the revision up to which the range is unchanged.
     woken: oneshot::Receiver<Revision>,
 }
 
 impl Watchers {
-    /// Waits until keys of `range` change after revision `after`, or until `until`. The replica has this revision.
+    /// Waits for a change to `range` after revision `after`, with `until` as the deadline. The
+    /// replica must have applied that revision.
     pub async fn wait(
         &self,
         reader: &StateReader,
@@ -82,7 +84,8 @@ impl Watchers {
         WaitEnd { unchanged: waited.unchanged.max(after), ..waited }
     }
 
-    /// Adds one who waits. Returns `None` if the others are beyond `after`: change sets between would be missed.
+    /// Registers a watcher. Returns `None` if the shared reader is already past `after`, since
+    /// change sets would be missed.
     fn enter(&self, range: &KeyRange, after: Revision) -> Option<Watcher<'_>> {
         let mut waiting = self.waiting();
         if waiting.ranges.is_empty() {
@@ -102,7 +105,8 @@ impl Watchers {
         Some(Watcher { watchers: self, number, woken })
     }
 
-    /// Reads the change log for all who wait, when it is this one's turn. Does not end.
+    /// Waits to become the shared reader, then reads the change log for all watchers. Never
+    /// returns.
     async fn read_for_all(&self, reader: &StateReader) {
         let _turn = self.reading.lock().await;
         loop {
@@ -118,18 +122,18 @@ impl Watchers {
         }
     }
 
-    /// Reads the change sets after `after`, and wakes those whose keys they change.
+    /// Reads the change sets after `after` and wakes the affected watchers.
     fn read(&self, reader: &StateReader, after: Revision) {
         let (mut keys, mut bytes): (Vec<Key>, usize) = Default::default();
         let found = reader.changes(after, &mut |set: &ChangeSet| {
-            let has_room = bytes <= CHANGES_READ_BYTES;
-            if has_room {
+            let has_capacity = bytes <= CHANGES_READ_BYTES;
+            if has_capacity {
                 bytes += set.bytes();
                 keys.extend(set.changes.iter().map(|change| change.key.clone()));
             }
-            has_room
+            has_capacity
         });
-        // A client that cannot be served any more finds the reason when it reads for itself.
+        // A client that can no longer be served gets the error from its own read.
         let through = found.ok().and_then(Result::ok).map(|found| found.through);
         let mut waiting = self.waiting();
         let count = waiting.ranges.len();
@@ -154,11 +158,11 @@ impl Watchers {
 }
 
 impl Waiting {
-    /// Wakes those whose ranges have changed after revision `after`.
+    /// Wakes the watchers whose ranges changed after revision `after`.
     fn wake(&mut self, after: Revision, is_changed: impl Fn(&KeyRange) -> bool) {
         let count = self.ranges.len();
         for (_, (_, wake)) in self.ranges.extract_if(.., |_, (range, _)| is_changed(range)) {
-            // One that has just gone hears nothing.
+            // The watcher may have just been dropped.
             let _ = wake.send(after);
         }
         if self.ranges.len() == count {
@@ -166,7 +170,7 @@ impl Waiting {
         }
     }
 
-    /// Takes the ranges that have left out of the watched keys.
+    /// Removes ranges that are no longer watched from the union.
     fn forget_left(&mut self) {
         self.watched = RangeUnion::default();
         self.ranges.values().for_each(|(range, _)| self.watched.add(range));
@@ -174,7 +178,7 @@ impl Waiting {
 }
 
 impl Watcher<'_> {
-    /// Ends the wait. Its time is over, but it may have been woken at the same moment.
+    /// Finishes a timed-out wait, allowing for a concurrent wakeup.
     fn leave(mut self) -> WaitEnd {
         let mut waiting = self.watchers.waiting();
         let is_unchanged = waiting.ranges.remove(&self.number).is_some();

@@ -1,7 +1,7 @@
-//! The steps around a request that changes the cluster: rights, names, schedules, members, limits.
+//! Checks and auditing for changes to permissions, aliases, schedules, membership and limits.
 //!
-//! Promises that such a request is done only if all nodes can follow, with the signature that its name demands, and after
-//! the audit log has the request. Leaves out permissions, which `serve.rs` has checked.
+//! Guarantees that such a request runs only if all nodes support it, it has any signature its alias
+//! requires, and it is recorded in the audit log. Out of scope: permission checks (`serve.rs`).
 
 use aspen_core::access::{AuditKind, Grant};
 use aspen_core::codec::decode;
@@ -16,12 +16,12 @@ use crate::context::{NodeContext, led};
 use crate::placement::{check_invitation, check_proof};
 use crate::protocol;
 
-/// Returns the key of a client that changes the placement map by an invitation: any but an administrator.
+/// Returns the client's key if it is not an administrator and therefore relies on an invitation.
 pub fn invited(from: PeerId, grant: &Grant) -> Option<Caller> {
     (!grant.is_admin()).then(|| Caller::new(*from.as_bytes()))
 }
 
-/// Returns the change of the placement map that a request asks for, if it asks for one.
+/// Returns the placement change in a request, if any.
 fn placement_change(request: &Request) -> Option<PlacementChange> {
     match request {
         Request::Place(change) => Some(change.clone()),
@@ -32,7 +32,7 @@ fn placement_change(request: &Request) -> Option<PlacementChange> {
     }
 }
 
-/// Fails unless the change may be made now. `what` is the change in words.
+/// Fails unless the change is currently allowed. `what` describes the change.
 pub async fn before(
     node: &NodeContext,
     from: Origin,
@@ -44,7 +44,7 @@ pub async fn before(
         check_proof(node, address, proof)?;
     }
     protocol::check(node, request).await?;
-    // A node that only names the leader records nothing.
+    // A node that only redirects to the leader records nothing.
     match request {
         Request::Write { shard, command, .. } => {
             led(node, *shard)?;
@@ -65,7 +65,7 @@ pub async fn before(
     Ok(())
 }
 
-/// Tells the audit log if the change was refused.
+/// Records a rejected change in the audit log.
 pub async fn after(
     node: &NodeContext,
     from: Origin,
@@ -78,7 +78,7 @@ pub async fn after(
             error.to_string()
         }
         Ok(Response::Outcome(outcome)) => match decode(outcome) {
-            // An upload in parts begins with this refusal on every shard.
+            // A multipart upload normally starts with this rejection on every shard.
             Ok(Outcome::Refused(Refusal::ComponentUnknown)) => return,
             Ok(Outcome::Refused(refusal)) if !refusal.is_transient() => refusal.to_string(),
             _ => return,
@@ -86,7 +86,7 @@ pub async fn after(
         _ => return,
     };
     if audit::is_on(node) {
-        // The client gets its answer in any case.
+        // Respond to the client even if this fails.
         let _ =
             audit::record_change(node, *kind, from, &format!("not done: {what}: {reason}")).await;
     }

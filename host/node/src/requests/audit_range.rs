@@ -1,12 +1,12 @@
 //! The audit log as a range of keys, for scans and watches.
 //!
 //! ```text
-//! stored in the system group   audit/change/00000000000000000007          an encoded event
-//! shown                 _aspen/audit/change/00000000000000000007          {"by":"founder","what":...}
+//! stored          audit/change/00000000000000000007    an encoded event, in the system group
+//! exposed  _aspen/audit/change/00000000000000000007    {"by":"founder","what":...}
 //! ```
 //!
-//! Promises that a client reads no other key of the system group, and writes none. Leaves out the permission
-//! (`aspen_core::authorize`), and the writing of events (`authorization/audit.rs`).
+//! Guarantees that clients cannot read other system group keys or write any. Out of scope:
+//! permissions (`aspen_core::authorize`) and writing events (`authorization/audit.rs`).
 
 use aspen_core::access::{AUDIT_PREFIX, AuditEvent, AuditKind, is_audit_range};
 use aspen_core::codec::decode;
@@ -21,13 +21,13 @@ use crate::context::NodeContext;
 use crate::requests::changes::changes;
 use crate::requests::read::read;
 
-/// The part of a shown key that the stored key lacks.
+/// The prefix added to stored keys when they are exposed to clients.
 const SHOWN: &str = "_aspen/";
 
-/// Answers a request that names the system group as its shard.
+/// Handles a request addressed to the system group.
 pub async fn answer(node: &NodeContext, request: Request) -> Result<Response, ErrorReply> {
     match request {
-        // A condition would tell about other keys.
+        // A condition could leak information about other keys.
         Request::Scan(it) if is_audit_range(&it.range) && it.reads.is_empty() => {
             scan(node, it).await
         }
@@ -44,7 +44,7 @@ pub async fn answer(node: &NodeContext, request: Request) -> Result<Response, Er
     }
 }
 
-/// Fails if a request would set or read keys on a shard that look like events.
+/// Fails if a request would read or write audit log keys on a data shard.
 pub fn check_reserved(request: &Request) -> Result<(), ErrorReply> {
     let is_reserved = |key: &Key| key.as_bytes().starts_with(AUDIT_PREFIX.as_bytes());
     let names = match request {
@@ -52,7 +52,7 @@ pub fn check_reserved(request: &Request) -> Result<(), ErrorReply> {
         Request::Scan(ScanRequest { range, .. })
         | Request::Changes(ChangesRequest { range, .. }) => is_audit_range(range),
         Request::Write { command: Command::Transact(transact), .. }
-        | Request::Across { transact, .. } => {
+        | Request::CrossShard { transact, .. } => {
             transact.operations().any(|operation| match operation {
                 Operation::Write(WriteOp::Delete { .. }) => false,
                 Operation::Write(write) => is_reserved(write.key()),
@@ -72,7 +72,7 @@ fn reserved() -> ErrorReply {
 
 async fn scan(node: &NodeContext, request: ScanRequest) -> Result<Response, ErrorReply> {
     let wanted = request.limit as usize;
-    // Each kind has one key that is no event, and a page must not be left empty.
+    // Each kind has one key that is not an event. Filtering those must not leave the page empty.
     let limit = request.limit.saturating_add(AuditKind::ALL.len() as u32);
     let request = ScanRequest { range: stored(&request.range), limit, bytes: u32::MAX, ..request };
     let mut answer = read(node, Request::Scan(request)).await?;
@@ -94,16 +94,16 @@ fn show_changes(page: &mut ChangesPage) {
     });
 }
 
-/// Returns the stored keys of a range of the audit log. Both ends of such a range begin with [`SHOWN`].
+/// Maps an audit log range to stored keys. Both bounds start with [`SHOWN`].
 fn stored(range: &KeyRange) -> KeyRange {
     let end = range.end.as_ref().map(|end| end.slice(SHOWN.len()..));
     KeyRange { start: range.start.slice(SHOWN.len()..), end }
 }
 
-/// Turns a stored key and its values into the shown ones. Returns false for a key that is no event's.
+/// Converts a stored key and its values for clients. Returns false if it is not an event key.
 fn show<'a>(key: &mut Key, values: impl IntoIterator<Item = &'a mut Value>) -> bool {
     for value in values {
-        // A scan of keys alone has empty values.
+        // A keys-only scan has empty values.
         let Ok((_, event)) = decode::<(u64, AuditEvent)>(value.as_bytes()) else { continue };
         let AuditEvent { time, node, by, from, what, count } = event;
         let json = json!({

@@ -1,13 +1,13 @@
-//! The change log of a shard, page by page, for clients that watch keys.
+//! Serves pages of a shard's change log to watchers.
 //!
 //! ```text
 //! client   changes after r41? ------ waits ------+           changes after r43?
 //! replica                     r42, r43 applied   +--> [r42 r43], through r43
 //! ```
 //!
-//! A client asks for the next page when it has room for it, so no queue grows with a slow client. Any replica
-//! answers that is fresh enough. Promises that the change sets of all pages follow each other without a gap, also
-//! when the client goes on at another replica. Leaves out merging the shards (`aspen_client::Watch`).
+//! Clients pull each page when they are ready, which provides backpressure. Any sufficiently fresh
+//! replica can respond. Guarantees that there are no gaps between pages, even if the client resumes
+//! on another replica. Out of scope: merging shards (`aspen_client::Watch`).
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ use crate::limits::{CHANGES_FRESH_EVERY, CHANGES_READ_BYTES};
 use crate::replica::{Replica, WaitEnd, failed};
 use crate::requests::checked::checked;
 
-/// Answers with a page of change sets; waits for one if none is there.
+/// Returns a page of change sets, waiting if none is available.
 pub async fn changes(node: &NodeContext, request: ChangesRequest) -> Result<Response, ErrorReply> {
     let replica = find(node, request.shard)?;
     replica.ready(request.consistency).await?;
@@ -40,7 +40,7 @@ pub async fn changes(node: &NodeContext, request: ChangesRequest) -> Result<Resp
     let mut after = begin(&replica, &request).await?;
     loop {
         let page = match page(&replica, after, &request) {
-            // The oldest change sets were forgotten since.
+            // The oldest change sets were compacted in the meantime.
             Err(ErrorReply::Compacted { horizon: Some(horizon) })
                 if request.from == ChangesFrom::Start =>
             {
@@ -53,13 +53,13 @@ pub async fn changes(node: &NodeContext, request: ChangesRequest) -> Result<Resp
             if let Some(last) = page.sets.last() {
                 let lag_ms =
                     if page.more { replica.reader.entry_time().since(last.time) } else { 0 };
-                node.figures().note_watch_lag(Duration::from_millis(lag_ms));
+                node.recorder().note_watch_lag(Duration::from_millis(lag_ms));
             }
             return Ok(Response::Changes(page));
         }
         let waited = wait(&replica, &request, page.through, until).await?;
         if !waited.is_woken {
-            // An empty page tells how far the shard is.
+            // An empty page still reports the shard's progress.
             replica.unless_failed(Ok(()))?;
             let (sets, through, more) = (vec![], waited.unchanged, false);
             return Ok(Response::Changes(ChangesPage { sets, after, through, more }));
@@ -68,8 +68,8 @@ pub async fn changes(node: &NodeContext, request: ChangesRequest) -> Result<Resp
     }
 }
 
-/// Waits until keys of the range change, or until `until`. Fails if the other replicas leave this one behind: its
-/// client would hear of nothing any more.
+/// Waits for a change in the range, with `until` as the deadline. Fails if this replica falls
+/// behind, because its client would stop receiving changes.
 async fn wait(
     replica: &Replica,
     request: &ChangesRequest,
@@ -87,7 +87,7 @@ async fn wait(
     }
 }
 
-/// Waits until no transaction across shards is about to change the range: its client may have the answer already.
+/// Waits for pending cross-shard writes to the range, which may already have been acknowledged.
 async fn settled(node: &NodeContext, replica: &Replica, range: KeyRange) -> Result<(), ErrorReply> {
     let locked = move |locks: &Locks| locks.writer_in(&range);
     let read = |_: &dyn View, header: Header| {
@@ -96,7 +96,7 @@ async fn settled(node: &NodeContext, replica: &Replica, range: KeyRange) -> Resu
     checked(node, replica, vec![], locked, read).await.map(|_| ())
 }
 
-/// Returns the revision after which the page begins. The replica has this revision.
+/// Returns the revision after which the page starts, once the replica has applied it.
 async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, ErrorReply> {
     let revision = || replica.reader.status().header.revision;
     let after = match request.from {
@@ -104,7 +104,7 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
         ChangesFrom::Start => replica.reader.status().change_log.horizon,
         ChangesFrom::After(after) => after,
         ChangesFrom::Time(time) if time > replica.now() => {
-            return Err(ErrorReply::Invalid { reason: "that moment has not come yet".into() });
+            return Err(ErrorReply::Invalid { reason: "that timestamp is in the future".into() });
         }
         ChangesFrom::Time(time) => {
             let found = replica.reader.revision_at(time).map_err(failed)?;
@@ -112,7 +112,7 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
         }
     };
     if after > revision() {
-        // Another replica told of it.
+        // The client got this revision from another replica.
         replica.ready(Consistency::Stale { max_age_ms: 0 }).await?;
     }
     if after > revision() {
@@ -123,7 +123,7 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
     Ok(after)
 }
 
-/// Reads one page: as many change sets as asked for, within the limit on bytes.
+/// Reads one page with the requested number of change sets, up to the byte limit.
 fn page(
     replica: &Replica,
     after: Revision,
@@ -146,7 +146,7 @@ fn page(
     };
     let found = replica.reader.changes(after, &mut take).map_err(failed)?;
     let found = found.map_err(compacted)?;
-    // A replica may be found to be wrong while a client waits.
+    // The replica may have failed while the client was waiting.
     replica.unless_failed(Ok(()))?;
     let (through, more) = (found.through, found.through < found.revision);
     Ok(ChangesPage { sets, after, through, more })

@@ -1,10 +1,10 @@
-//! A read that depends on other reads, and waits for transactions across shards.
+//! Conditional reads, which validate earlier reads and wait for cross-shard transactions.
 //!
-//! Promises that the answer is given only if the reads hold at the revision of the answer, and that
-//! no key is read while a transaction across shards holds it for writing.
+//! Guarantees that a result is returned only if the earlier reads are valid at its revision, and
+//! that no key is read while a cross-shard transaction has it write-locked.
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::TxnId;
 use aspen_core::protocol::{ErrorReply, Outcome, Response};
 use aspen_core::state::{Header, Resident};
@@ -13,13 +13,13 @@ use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
 use tokio::time::Instant;
 
-use crate::across::wait_for;
 use crate::context::NodeContext;
+use crate::cross_shard::wait_for;
 use crate::limits::LOCKED_WAIT;
 use crate::replica::{Replica, failed};
 
-/// Runs `read` if `reads` hold at its revision; else answers as a transaction with them would be
-/// answered. Waits while a transaction across shards holds a key that is read (`locked`).
+/// Runs `read` if `reads` are valid at its revision; otherwise fails as a transaction with that
+/// read set would. Waits while a cross-shard transaction locks a key being read (`locked`).
 pub async fn checked(
     node: &NodeContext,
     replica: &Replica,
@@ -28,7 +28,7 @@ pub async fn checked(
     read: impl Fn(&dyn View, Header) -> Result<Response, HostError> + Clone + Send + 'static,
 ) -> Result<Response, ErrorReply> {
     let until = Instant::now() + LOCKED_WAIT;
-    // Only apply knows the removed keys and the locks.
+    // Only the apply worker has the tombstones and locks.
     let mut asks_apply = reads.iter().any(needs_removed);
     loop {
         if !asks_apply {
@@ -46,7 +46,7 @@ pub async fn checked(
         let inspect = move |view: &dyn View, resident: &Resident, header: Header| {
             let locks = &resident.locks;
             match locks.blocks_reads(&reads).or_else(|| locked(locks)) {
-                Some(by) if !is_planted(Defect::IgnoreLocks) => Ok(Err(by)),
+                Some(by) if !is_injected(Bug::IgnoreLocks) => Ok(Err(by)),
                 _ => answer_if(view, resident, header, &reads, &read).map(Ok),
             }
         };

@@ -1,4 +1,4 @@
-//! One match over the requests of clients.
+//! Dispatches client requests.
 //!
 //! Out of scope: permissions, budgets and the audit log, which `serve.rs` has dealt with.
 
@@ -11,9 +11,9 @@ use aspen_core::protocol::{ErrorReply, Request, Response};
 use aspen_core::state::Resident;
 use aspen_net::PeerId;
 
-use crate::across;
 use crate::authorization::{self, audit, budgets};
 use crate::context::{NodeContext, led, led_and_ready};
+use crate::cross_shard;
 use crate::functions;
 use crate::placement::{self, Joining};
 use crate::protocol::of_joining_node;
@@ -23,9 +23,9 @@ use crate::requests::changes::changes;
 use crate::requests::holdings::holdings;
 use crate::requests::lease::leases;
 use crate::requests::metrics::metrics;
-use crate::requests::query::{query, query_past};
+use crate::requests::query::{query, query_historical};
 use crate::requests::read::read;
-use crate::requests::rehearse::rehearse;
+use crate::requests::replay_call::replay_call;
 use crate::requests::sender::Sender;
 use crate::requests::slow::Waits;
 use crate::requests::status::{cluster, disk_use, status};
@@ -33,7 +33,7 @@ use crate::requests::verify;
 use crate::requests::write::write;
 use crate::views;
 
-/// Does a request.
+/// Executes a request.
 pub async fn answer(
     node: &Arc<NodeContext>,
     sender: &Sender<'_>,
@@ -41,7 +41,7 @@ pub async fn answer(
     waits: &mut Waits,
 ) -> Result<Response, ErrorReply> {
     let (from, grant) = (sender.origin.id, sender.grant);
-    // A large future that is rarely needed is boxed: it would be in that of every request.
+    // Box large, rarely used futures so that they do not enlarge every request's future.
     match request {
         Request::Cluster | Request::Status | Request::Disk => about_node(node, &request),
         Request::Usage | Request::Metrics => about_node(node, &request),
@@ -66,17 +66,17 @@ pub async fn answer(
         Request::Place(_) | Request::Join { .. } => Box::pin(place(node, sender, request)).await,
         Request::SetBudget { prefix, units } => Box::pin(budgets::set(node, &prefix, units)).await,
         Request::Budgets => Ok(Response::Budgets(node.budgets().usage())),
-        Request::Across { shard, request, transact } => {
-            Box::pin(across::transact(node, sender.requester(request), shard, &transact)).await
+        Request::CrossShard { shard, request, transact } => {
+            Box::pin(cross_shard::transact(node, sender.requester(request), shard, &transact)).await
         }
-        Request::CallAcross { shard, request, call } => {
-            Box::pin(across::call(node, sender.requester(request), shard, call)).await
+        Request::CrossShardCall { shard, request, call } => {
+            Box::pin(cross_shard::call(node, sender.requester(request), shard, call)).await
         }
         Request::OpenView { shard, range } => {
             Box::pin(views::open(node, shard, range, sender.viewer())).await
         }
-        Request::OpenPast { shard, range, at } => {
-            Box::pin(views::open_past(node, shard, range, at, sender.viewer())).await
+        Request::OpenHistorical { shard, range, at } => {
+            Box::pin(views::open_historical(node, shard, range, at, sender.viewer())).await
         }
         Request::CloseView { view } => {
             views::close_all(node, view);
@@ -84,7 +84,7 @@ pub async fn answer(
         }
         Request::Passed { shard, range, time } => views::pass(node, shard, range, time).await,
         Request::Query(request) => Box::pin(query(node, from, request)).await,
-        Request::QueryPast { .. } | Request::Rehearse { .. } => {
+        Request::QueryHistorical { .. } | Request::ReplayCall { .. } => {
             Box::pin(run_historical(node, sender, request)).await
         }
         Request::Changes(request) => Box::pin(changes(node, request)).await,
@@ -129,7 +129,7 @@ async fn place(
     }
 }
 
-/// Runs a function on a historical state, which counts for a tenant's share of views meanwhile.
+/// Runs a function on a historical state, which counts against the tenant's share of views.
 async fn run_historical(
     node: &NodeContext,
     sender: &Sender<'_>,
@@ -142,15 +142,17 @@ async fn run_historical(
         None => None,
     };
     match request {
-        Request::QueryPast { query, at } => query_past(node, sender.origin.id, query, at).await,
-        Request::Rehearse { shard, revision, component } => {
-            rehearse(node, sender.origin.id, shard, revision, component).await
+        Request::QueryHistorical { query, at } => {
+            query_historical(node, sender.origin.id, query, at).await
         }
-        _ => Err(ErrorReply::Invalid { reason: "it is no historical call".into() }),
+        Request::ReplayCall { shard, revision, component } => {
+            replay_call(node, sender.origin.id, shard, revision, component).await
+        }
+        _ => Err(ErrorReply::Invalid { reason: "it is not a historical call".into() }),
     }
 }
 
-/// Answers a question about the calls that a replica has run.
+/// Handles a request about the calls that a replica has run.
 fn about_calls(replica: &Replica, request: Request) -> Result<Response, ErrorReply> {
     let reader = &replica.reader;
     Ok(match request {
@@ -162,7 +164,7 @@ fn about_calls(replica: &Replica, request: Request) -> Result<Response, ErrorRep
     })
 }
 
-/// Answers a request about the access list, signatures or the audit log.
+/// Handles an access list, signature or audit log request.
 async fn about_access(
     node: &NodeContext,
     from: PeerId,
@@ -180,7 +182,7 @@ async fn about_access(
     }
 }
 
-/// Answers a question about this node or its cluster.
+/// Handles a request for node or cluster information.
 fn about_node(node: &NodeContext, request: &Request) -> Result<Response, ErrorReply> {
     match request {
         Request::Status => Ok(Response::Status(status(node))),
@@ -215,7 +217,7 @@ async fn change_log(node: &NodeContext, shard: ShardId) -> Result<Response, Erro
     Ok(Response::ChangeLog(led_and_ready(node, shard).await?.reader.status().change_log))
 }
 
-/// Returns the changes of a shard's catalog that are later than `after`.
+/// Returns a shard's catalog changes since `after`.
 async fn catalog_log(
     node: &NodeContext,
     shard: ShardId,

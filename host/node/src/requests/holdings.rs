@@ -11,7 +11,7 @@ use aspen_core::view::View;
 use crate::context::{NodeContext, led_and_ready};
 use crate::replica::failed;
 
-/// Returns the holdings of each owner that has some.
+/// Returns the resources held by each owner.
 pub async fn holdings(node: &NodeContext, shard: ShardId) -> Result<Response, ErrorReply> {
     let replica = led_and_ready(node, shard).await?;
     let views = replica.views.held();

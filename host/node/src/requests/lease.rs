@@ -1,6 +1,6 @@
-//! The answers to questions about leases.
+//! Handlers for lease queries.
 //!
-//! Promises a linearizable answer. Leaves out the end of leases (`periodic/ticks.rs`).
+//! Guarantees linearizable responses. Out of scope: lease expiry (`periodic/ticks.rs`).
 
 use aspen_core::ids::{LeaseId, ShardId};
 use aspen_core::limits::SCAN_ENTRIES_MAX;
@@ -11,7 +11,7 @@ use aspen_core::view::View;
 use crate::context::{NodeContext, find, led_and_ready};
 use crate::replica::failed;
 
-/// Answers a question about leases.
+/// Handles a lease query.
 pub async fn leases(node: &NodeContext, request: Request) -> Result<Response, ErrorReply> {
     match request {
         Request::Lease { shard, lease: id } => lease(node, shard, id).await,
@@ -20,7 +20,7 @@ pub async fn leases(node: &NodeContext, request: Request) -> Result<Response, Er
     }
 }
 
-/// Returns the leases of a shard behind `after`, up to [`SCAN_ENTRIES_MAX`] of them.
+/// Returns up to [`SCAN_ENTRIES_MAX`] of a shard's leases with ids greater than `after`.
 async fn page(node: &NodeContext, shard: ShardId, after: LeaseId) -> Result<Response, ErrorReply> {
     let replica = led_and_ready(node, shard).await?;
     let time = replica.now();
@@ -33,7 +33,7 @@ async fn page(node: &NodeContext, shard: ShardId, after: LeaseId) -> Result<Resp
     replica.reader.inspect(inspect).await.map_err(failed)
 }
 
-/// Returns a lease, how long it lasts yet, and its keys.
+/// Returns a lease with its remaining time and its keys.
 async fn lease(node: &NodeContext, shard: ShardId, lease: LeaseId) -> Result<Response, ErrorReply> {
     let replica = find(node, shard)?;
     replica.ready(Consistency::Linearizable).await?;

@@ -1,6 +1,6 @@
-//! The figures of this node, for monitoring.
+//! Node metrics.
 //!
-//! Promises an answer at once, from the knowledge of this node.
+//! Guarantees an immediate response based on local state.
 
 use std::collections::BTreeMap;
 
@@ -16,16 +16,16 @@ use crate::context::NodeContext;
 use crate::limits::CLIENTS_MEASURED_MAX;
 use crate::requests::status::disk_use;
 
-/// Returns the figures of this node.
+/// Returns this node's metrics.
 pub fn metrics(node: &NodeContext) -> NodeMetrics {
     NodeMetrics {
         node: node.id(),
         version: env!("CARGO_PKG_VERSION").into(),
-        up_ms: u64::try_from(node.figures().up().as_millis()).unwrap_or(u64::MAX),
+        up_ms: u64::try_from(node.recorder().up().as_millis()).unwrap_or(u64::MAX),
         clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
         disk: disk_use(node),
         replicas: node.replicas().map(|replica| replica.status()).collect(),
-        requests: node.figures().all(),
+        requests: node.recorder().all(),
         log_commits: node.opener().log.commits(),
         functions: functions(node),
         components: components(node),
@@ -34,9 +34,9 @@ pub fn metrics(node: &NodeContext) -> NodeMetrics {
     }
 }
 
-/// Returns the figures of this node's work in the background, and of its conflicts.
+/// Returns metrics for background work and conflicts.
 fn activity(node: &NodeContext) -> NodeActivity {
-    let (mut activity, mut peer_lag) = (node.figures().activity(), BTreeMap::new());
+    let (mut activity, mut peer_lag) = (node.recorder().activity(), BTreeMap::new());
     for replica in node.replicas() {
         let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
         activity.flushes.add(&flushes);
@@ -49,17 +49,17 @@ fn activity(node: &NodeContext) -> NodeActivity {
     NodeActivity { peer_lag: peer_lag.into_iter().collect(), ..activity }
 }
 
-/// Counts the keys of an answer that is a conflict.
+/// Counts the conflicting keys in a response.
 pub fn note_conflicts(node: &NodeContext, answer: &Result<Response, ErrorReply>) {
     if let Ok(Response::Outcome(outcome)) = answer
         && Outcome::kind_of(outcome) == OutcomeKind::Conflict
         && let Ok(Outcome::Conflict { conflicts, .. }) = decode(outcome)
     {
-        conflicts.into_iter().for_each(|conflict| node.figures().note_conflict(conflict.key));
+        conflicts.into_iter().for_each(|conflict| node.recorder().note_conflict(conflict.key));
     }
 }
 
-/// Returns the figures of each function, of all replicas here together.
+/// Returns per-function metrics, aggregated over all local replicas.
 fn functions(node: &NodeContext) -> Vec<FunctionStatistics> {
     let mut all: BTreeMap<(ComponentHash, String), FunctionStatistics> = BTreeMap::new();
     for one in node.replicas().flat_map(|replica| replica.reader.statistics()) {
@@ -71,18 +71,18 @@ fn functions(node: &NodeContext) -> Vec<FunctionStatistics> {
     all.into_values().collect()
 }
 
-/// Returns the components that names point to, by some replica here: as a rule all have the same.
+/// Returns the alias targets from an arbitrary local replica. They normally match on all shards.
 fn components(node: &NodeContext) -> Vec<(Name, ComponentHash)> {
     let Some(replica) = node.replicas().find(|replica| replica.id != ShardId::SYSTEM) else {
         return vec![];
     };
     let aliases = replica.reader.read(|view, _| view.components().aliases());
-    // Without names the figures have the hashes.
+    // Without aliases, the metrics are labeled with hashes.
     let aliases = aliases.unwrap_or_default().into_iter();
     aliases.map(|(name, alias)| (name, alias.now().component)).collect()
 }
 
-/// Returns the principals that have asked for most.
+/// Returns the principals with the highest usage.
 fn clients(node: &NodeContext) -> Vec<(Name, ClientUsage)> {
     let mut all = node.access().grants().named_usage();
     all.retain(|(_, usage)| usage.requests + usage.denied + usage.over_budget > 0);
@@ -97,19 +97,19 @@ pub fn kind_of(request: &Request) -> RequestKind {
     match request {
         Request::Get { .. } => RequestKind::Get,
         Request::Scan(_) => RequestKind::Scan,
-        Request::Write { command: Command::Call(_), .. } | Request::CallAcross { .. } => {
+        Request::Write { command: Command::Call(_), .. } | Request::CrossShardCall { .. } => {
             RequestKind::Call
         }
-        Request::Write { command: Command::Transact(_), .. } | Request::Across { .. } => {
+        Request::Write { command: Command::Transact(_), .. } | Request::CrossShard { .. } => {
             RequestKind::Write
         }
-        Request::Query(_) | Request::QueryPast { .. } => RequestKind::Query,
+        Request::Query(_) | Request::QueryHistorical { .. } => RequestKind::Query,
         Request::Changes(_) => RequestKind::Watch,
         _ => RequestKind::Other,
     }
 }
 
-/// Returns how a request ended; `None` if the node did not do the request.
+/// Returns a request's outcome kind, or `None` if the node did not execute it.
 pub fn end_of(answer: &Result<Response, ErrorReply>) -> Option<OutcomeKind> {
     match answer {
         Err(_) | Ok(Response::Error(_)) => None,

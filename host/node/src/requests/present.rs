@@ -1,15 +1,15 @@
-//! The addresses in the answers to clients.
+//! Updates the member addresses in client responses.
 //!
-//! Promises that an answer names each member where this node reaches it. The placement map and the
-//! memberships of Raft may still have the address from before a member moved, and a client that believed them
-//! would lose the member. Leaves out how a member tells its address (`placement/address.rs`).
+//! Guarantees that responses use the addresses at which this node reaches the members. The
+//! placement map and Raft memberships may still hold a member's old address, which clients could
+//! not reach. Out of scope: address announcements (`placement/address.rs`).
 
 use aspen_core::protocol::{ErrorReply, Response};
 
 use crate::context::Access;
 use crate::peer::parse_address;
 
-/// Replaces each address by that at which the member is reached now.
+/// Replaces each member address with the current one.
 pub fn with_present_addresses(access: &Access, mut response: Response) -> Response {
     let renew = |address: &mut String| {
         if let Some(known) = parse_address(address) {

@@ -1,10 +1,9 @@
-//! Queries and dry runs: functions on the state as it is, or was, without the log.
+//! Queries and dry runs, which run functions on current or historical state and bypass the log.
 //!
-//! Promises a view of one moment, as fresh as asked, that shows each transaction across shards
-//! whole or not at all: if one is under way on the keys that the function reads, the query waits. A
-//! replica that is no leader answers queries that may be stale. Queries run on threads of their own, so
-//! that a slow query delays neither apply nor async tasks. Leaves out ranges and keys of other
-//! shards.
+//! Guarantees a point-in-time view with the requested freshness, in which cross-shard transactions
+//! are atomic. A query waits if one is in flight on the keys it reads. Followers can serve stale
+//! queries. Queries run on dedicated threads, so a slow one delays neither apply nor async tasks.
+//! Out of scope: ranges and keys on other shards.
 
 use std::sync::Arc;
 
@@ -21,14 +20,14 @@ use aspen_net::PeerId;
 use aspen_store::PinnedView;
 use tokio::time::Instant;
 
-use crate::across::wait_for;
 use crate::context::{NodeContext, find, led};
+use crate::cross_shard::wait_for;
 use crate::functions::run_in_background;
 use crate::limits::LOCKED_WAIT;
 use crate::replica::{Replica, failed};
-use crate::views::past;
+use crate::views::historical;
 
-/// Answers a query.
+/// Handles a query.
 pub async fn query(node: &NodeContext, from: PeerId, query: Query) -> Result<Response, ErrorReply> {
     let Query { shard, call, consistency, dry_run } = query;
     if !call.reads.is_empty() {
@@ -37,8 +36,8 @@ pub async fn query(node: &NodeContext, from: PeerId, query: Query) -> Result<Res
     answer(run_query(node, from, shard, call, consistency).await?, dry_run)
 }
 
-/// Answers a query on the state as it was at a moment. The name of the component means what it means now.
-pub async fn query_past(
+/// Handles a query on historical state. The alias resolves to its current component.
+pub async fn query_historical(
     node: &NodeContext,
     from: PeerId,
     query: Query,
@@ -49,12 +48,12 @@ pub async fn query_past(
         return Err(ErrorReply::Invalid { reason: "a query depends on no reads".into() });
     }
     let home = led(node, shard)?;
-    let view = past(node, &home, KeyRange::all(), at).await?;
+    let view = historical(node, &home, KeyRange::all(), at).await?;
     let run = QueryRun::new(node, from, shard, view.header().clock, call);
     answer(run.on_view(node, &home, view, Locks::default()).await?, dry_run)
 }
 
-/// Runs a call on a state of the wanted age.
+/// Runs a call on a state with the requested freshness.
 async fn run_query(
     node: &NodeContext,
     from: PeerId,
@@ -79,8 +78,7 @@ async fn run_query(
     }
 }
 
-/// The parts that are the same in every attempt: all but time and profile, which are those of the
-/// view.
+/// The inputs shared by all attempts. The timestamp and profile come from each view.
 #[derive(Clone)]
 struct QueryRun {
     functions: Arc<WasmFunctions>,
@@ -96,8 +94,7 @@ impl QueryRun {
         QueryRun { functions: node.functions().clone(), context, call }
     }
 
-    /// Runs the function on the latest state; `None` if a transaction across shards is under way
-    /// there.
+    /// Runs the function on the latest state, or returns `None` if it has cross-shard locks.
     async fn without_locks(
         &self,
         node: &NodeContext,
@@ -115,10 +112,10 @@ impl QueryRun {
         self.run(node, home.id, work).await
     }
 
-    /// Runs the function on a pinned view. The locks are in memory and not in the view, so they are
-    /// taken at one moment with the view, between two batches. A function that reads a locked key
-    /// then waits and runs again, so a write that was acknowledged on another shard is never
-    /// missing. `None` if there was no such moment.
+    /// Runs the function on a pinned view. Locks are kept in memory outside the view, so both are
+    /// captured together between batches. A function that reads a locked key waits and reruns, so
+    /// it never misses a write acknowledged on another shard. Returns `None` if they could not be
+    /// captured.
     async fn with_locks(
         &self,
         node: &NodeContext,
@@ -174,9 +171,9 @@ impl QueryRun {
 }
 
 fn answer(mut queried: QueryReply, dry_run: bool) -> Result<Response, ErrorReply> {
-    // The log lines of a fault tell its cause.
-    let is_told = dry_run || matches!(queried.outcome, Outcome::Faulted { .. });
-    let did = queried.dry_run.take_if(|_| !is_told);
+    // The log lines help diagnose a fault.
+    let is_reported = dry_run || matches!(queried.outcome, Outcome::Faulted { .. });
+    let did = queried.dry_run.take_if(|_| !is_reported);
     if let Some(write) = did.as_ref().and_then(|did| did.writes.first()) {
         return Err(ErrorReply::QueryWrites { key: write.key().clone() });
     }

@@ -1,7 +1,7 @@
 //! Reads of keys and ranges.
 //!
-//! Promises records of one revision in each answer, within the limits on keys and bytes. Leaves out
-//! conditions and locks (`checked.rs`).
+//! Guarantees that each response reflects a single revision and respects the key and byte limits.
+//! Out of scope: conditions and locks (`checked.rs`).
 
 use aspen_core::ids::{ShardId, ViewId};
 use aspen_core::key::{Key, Value};
@@ -17,14 +17,14 @@ use crate::context::{NodeContext, find};
 use crate::replica::{Replica, failed};
 use crate::requests::checked::checked;
 
-/// Answers a request to read keys or a range.
+/// Handles a key or range read.
 pub async fn read(node: &NodeContext, request: Request) -> Result<Response, ErrorReply> {
     match request {
         Request::Get { shard, keys, reads, consistency } => {
             get(node, shard, keys, reads, consistency).await
         }
         Request::Scan(request) => scan(node, request).await,
-        _ => Err(ErrorReply::Invalid { reason: "it is no read".into() }),
+        _ => Err(ErrorReply::Invalid { reason: "it is not a read".into() }),
     }
 }
 
@@ -93,7 +93,7 @@ fn scan_view(
     Ok(Response::Page(Page { revision, items, more }))
 }
 
-/// Reads one page: as many entries as asked for, within the limits on entries and bytes.
+/// Reads one page with the requested number of entries, up to the entry and byte limits.
 fn page(view: &dyn View, request: &ScanRequest) -> Result<(Vec<Item>, bool), HostError> {
     let limit = (request.limit as usize).min(SCAN_ENTRIES_MAX);
     let bytes_max = (request.bytes as usize).min(SCAN_PAGE_BYTES);

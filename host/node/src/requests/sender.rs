@@ -1,4 +1,4 @@
-//! [`Sender`]: the client of a request, with its permissions.
+//! [`Sender`]: the client that sent a request, with its permissions.
 
 use aspen_core::access::{Grant, Permission, Tenant};
 use aspen_core::ids::{Caller, Owner, RequestId};
@@ -6,11 +6,11 @@ use aspen_core::protocol::Command;
 use aspen_net::Origin;
 use tokio::sync::MutexGuard;
 
-use crate::across::Requester;
 use crate::context::KnownClient;
+use crate::cross_shard::Requester;
 use crate::peer::Viewer;
 
-/// The client of a request.
+/// The client that sent a request.
 #[derive(Clone, Copy)]
 pub struct Sender<'a> {
     pub origin: Origin,
@@ -28,7 +28,7 @@ impl<'a> Sender<'a> {
         self.client.map_or(Owner::ADMIN, |client| client.owner)
     }
 
-    /// Returns the client as the entry of `command` records it.
+    /// Returns the tenant to record in the entry for `command`.
     pub fn tenant(&self, command: &Command) -> Option<Tenant> {
         let owner = Some(self.owner()).filter(|owner| !owner.is_admin())?;
         Some(if command.deploys() { self.grant.deployer(owner) } else { owner.into() })

@@ -1,13 +1,13 @@
-//! The entry point for the requests of clients.
+//! The entry point for client requests.
 //!
 //! ```text
 //! decode -> principal -> its budget -> permissions -> budgets of prefixes -> audit log -> dispatch
 //!        <- encode <- redact <- are the permissions still valid? <-----------------------------+
 //! ```
 //!
-//! Guarantees that a stopping node answers only that it stops, that a client reaches nothing of the
-//! system group but its audit log, that no client does more than its permissions allow, and that
-//! every response and error passes [`Redactor`].
+//! Guarantees that a node that is shutting down rejects all requests, that clients can access only
+//! the audit log in the system group, that no client exceeds its permissions, and that every
+//! response and error passes through [`Redactor`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,19 +40,19 @@ use crate::requests::sender::Sender;
 use crate::requests::slow::{SlowRequest, Waits, function_of, note};
 use crate::requests::span::span_of;
 
-/// The facts that become known of a request while it is answered.
+/// Information collected while a request is handled.
 #[derive(Default)]
 struct RequestFacts {
     bytes: usize,
     shard: Option<ShardId>,
-    /// Held until the answer is made: see `context/grants.rs`.
+    /// Held until the response is built; see `context/grants.rs`.
     client: Option<Arc<KnownClient>>,
-    /// The meters of the prefixes that the request counts for.
+    /// The prefix meters that the request is charged to.
     prefixes: Vec<Arc<Meter>>,
     waits: Waits,
 }
 
-/// Answers one request of a client.
+/// Handles one client request.
 pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Bytes {
     let mut facts = RequestFacts { bytes: body.len(), ..RequestFacts::default() };
     let result = match decode::<Timed<Request>>(&body) {
@@ -63,7 +63,7 @@ pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Byte
         audit::note_refusal(node, AuditKind::Denial, origin, &what);
     }
     let message = with_present_addresses(node.access(), result.unwrap_or_else(Response::Error));
-    // Not before the time of anything in the answer. The system group's time is no shard's.
+    // The timestamp must cover everything in the response. The system group's time does not apply.
     let shard = facts.shard.filter(|shard| *shard != ShardId::SYSTEM);
     let replica = shard.and_then(|shard| node.replica(shard));
     let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());
@@ -76,7 +76,7 @@ pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Byte
         return answer;
     }
     client.account.hold(answer).unwrap_or_else(|| {
-        // The session has the outcome of a write, so the client may ask again.
+        // The session stores a write's outcome, so the client can retry.
         let error = match message {
             Response::Outcome(_) => ErrorReply::OutcomeUnknown,
             _ => ErrorReply::Unavailable {
@@ -87,7 +87,7 @@ pub async fn serve(node: &Arc<NodeContext>, origin: Origin, body: Bytes) -> Byte
     })
 }
 
-/// Answers a request, and records its metrics and its trace.
+/// Handles a request and records its metrics and trace.
 async fn measured(
     node: &Arc<NodeContext>,
     origin: Origin,
@@ -97,22 +97,22 @@ async fn measured(
     let (from, begun, shard, kind) =
         (origin.id, Instant::now(), request.shard(), kind_of(&request));
     facts.shard = shard;
-    let function = node.figures().logs_slow().then(|| function_of(&request));
+    let function = node.recorder().logs_slow().then(|| function_of(&request));
     let span = span_of(from, kind, shard, &request);
     let result = authorized(node, origin, time, request, facts).instrument(span.clone()).await;
     let took = begun.elapsed();
     span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "answered"));
-    node.figures().note(kind, end_of(&result), took);
+    node.recorder().note(kind, end_of(&result), took);
     if let Some(function) = function
         && kind != RequestKind::Watch
-        && node.figures().is_slow(took)
+        && node.recorder().is_slow(took)
     {
         SlowRequest { from, kind, shard, function }.log(took, &facts.waits);
     }
     result
 }
 
-/// Refuses bytes that are no request. They count for the budget, so that they are no free flood.
+/// Rejects a malformed request. It still counts against the budget, to limit flooding.
 async fn malformed(
     node: &NodeContext,
     origin: Origin,
@@ -125,7 +125,7 @@ async fn malformed(
     Err(ErrorReply::Malformed { reason })
 }
 
-/// Returns an error in words, if the error is for a lack of rights.
+/// Returns the error message if the error is a permission denial.
 fn denial(error: &ErrorReply) -> Option<String> {
     match error {
         ErrorReply::Denied { needs } => Some(format!("lacks {needs}")),
@@ -136,7 +136,7 @@ fn denial(error: &ErrorReply) -> Option<String> {
     }
 }
 
-/// Answers a request as far as its client has the permissions. Nodes may do everything.
+/// Handles a request subject to the client's permissions. Nodes have full access.
 async fn authorized(
     node: &Arc<NodeContext>,
     origin: Origin,
@@ -179,7 +179,7 @@ async fn authorized(
         Ok(response) => redactor.response(response),
         Err(error) => redactor.error(error),
     }
-    // The answer may have taken long, such as that of a watch, or the machine stood still.
+    // Check again: the request may have been long, like a watch, or the machine may have stalled.
     authorization::lasts(node, client)?;
     if needs_list && result.is_ok() {
         authorization::is_current(node).await?;
@@ -187,7 +187,7 @@ async fn authorized(
     result
 }
 
-/// Answers a request, with the further steps that a change of the cluster takes.
+/// Handles a request, including the extra steps required for cluster changes.
 async fn audited(
     node: &Arc<NodeContext>,
     sender: &Sender<'_>,
@@ -219,14 +219,14 @@ async fn audited(
     answer
 }
 
-/// Waits until the shard that a request writes to is no earlier than the client knows it to be.
+/// Waits for the target shard's clock to reach the latest timestamp the client has seen.
 async fn follow(node: &NodeContext, sender: &Sender<'_>, request: &Request, time: Timestamp) {
     let shard = request.shard().filter(|_| makes_entries(request));
     let allowance = if sender.owner().is_admin() { CLIENT_AHEAD_MAX } else { TENANT_AHEAD_MAX };
     let follow = |allowance| node.replica(shard?)?.follow(time, allowance);
     while let Some(wait) = follow(allowance) {
-        // A time that another shard has reached is not the client's invention. Without this,
-        // writes would wait for as long as some shards are ahead after a clock fault.
+        // A timestamp that another shard has reached is legitimate. Without this check, writes
+        // would stall for as long as some shards are ahead after a clock fault.
         if node.replicas().any(|other| other.id != ShardId::SYSTEM && other.now() >= time) {
             follow(Duration::MAX);
             return;
@@ -235,21 +235,23 @@ async fn follow(node: &NodeContext, sender: &Sender<'_>, request: &Request, time
     }
 }
 
-/// Returns true if a request may lead to entries of the shard that it names.
+/// Returns true if a request may append entries to its target shard.
 fn makes_entries(request: &Request) -> bool {
-    use Request::{Across, CallAcross, OpenPast, Passed, QueryPast, Write};
-    let writes = matches!(request, Write { .. } | Across { .. } | CallAcross { .. });
-    // An entry may have to show that the time is past.
-    writes || matches!(request, OpenPast { .. } | QueryPast { .. } | Passed { .. })
+    use Request::{CrossShard, CrossShardCall, OpenHistorical, Passed, QueryHistorical, Write};
+    let writes = matches!(request, Write { .. } | CrossShard { .. } | CrossShardCall { .. });
+    // A historical read may need an entry to advance the shard past its timestamp.
+    writes || matches!(request, OpenHistorical { .. } | QueryHistorical { .. } | Passed { .. })
 }
 
-/// Returns the shard whose apply a request needs soon; `None` for a request that runs a function,
-/// since admission control knows functions by their cost.
+/// Returns the shard whose apply worker a request is about to need. Returns `None` for function
+/// calls, which admission control tracks by cost.
 fn kept_waiting_by_functions(request: &Request) -> Option<ShardId> {
     match request {
         Request::Write { command: Command::Call(_), .. } => None,
         Request::Write { shard, .. } | Request::Get { shard, .. } => Some(*shard),
-        Request::Scan(ScanRequest { shard, .. }) | Request::Across { shard, .. } => Some(*shard),
+        Request::Scan(ScanRequest { shard, .. }) | Request::CrossShard { shard, .. } => {
+            Some(*shard)
+        }
         _ => None,
     }
 }

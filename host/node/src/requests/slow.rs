@@ -1,7 +1,8 @@
-//! The log of slow requests, each with the places where its time went.
+//! The slow request log, with a latency breakdown for each request.
 //!
 //! ```text
-//! WARN aspen_node::slow: slow request kind="call" shard=s3 function="bank transfer" ms=812 access_ms=0 checks_ms=0 turn_ms=500 ...
+//! WARN aspen_node::slow: slow request kind="call" shard=s3 function="bank transfer" ms=812
+//!     access_ms=0 checks_ms=0 turn_ms=500 ...
 //! ```
 
 use std::time::Duration;
@@ -12,30 +13,30 @@ use aspen_core::protocol::{Command, Query, Request, RequestKind};
 use aspen_net::PeerId;
 use tokio::time::Instant;
 
-/// The times for which a request waited, one after the other; all but the first are those of a write. The rest of the time is
-/// that of the node, and of other nodes that it asked.
+/// A request's wait times, in order. All but the first apply only to writes. The remaining time is
+/// spent in this node or in the peers it contacted.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waits {
-    /// For the node to know the client's permissions.
+    /// Time spent obtaining the client's permissions.
     pub access: Duration,
-    /// For the checks before the entry: an upload is compiled on all nodes.
+    /// Time spent on checks before the proposal, such as compiling an upload on all nodes.
     pub checks: Duration,
-    /// For its turn, which functions that take long have to wait for.
+    /// Time spent queued in admission control for heavy calls.
     pub turn: Duration,
-    /// For transactions across shards that hold a key.
+    /// Time spent waiting for cross-shard transaction locks.
     pub locks: Duration,
-    /// For the log of a majority, and for apply.
+    /// Time spent on quorum replication and apply.
     pub log: Duration,
 }
 
-/// Adds the time since `since` to `wait`, and begins the next one.
+/// Adds the elapsed time to `wait` and resets `since`.
 pub fn note(wait: &mut Duration, since: &mut Instant) {
     let now = Instant::now();
     *wait += now - *since;
     *since = now;
 }
 
-/// The facts that the log tells of a request.
+/// The logged details of a slow request.
 pub struct SlowRequest {
     pub from: PeerId,
     pub kind: RequestKind,
@@ -69,9 +70,9 @@ impl SlowRequest {
 pub fn function_of(request: &Request) -> String {
     match request {
         Request::Write { command: Command::Call(call), .. }
-        | Request::CallAcross { call, .. }
+        | Request::CrossShardCall { call, .. }
         | Request::Query(Query { call, .. })
-        | Request::QueryPast { query: Query { call, .. }, .. } => {
+        | Request::QueryHistorical { query: Query { call, .. }, .. } => {
             let Call { component, function, .. } = call;
             format!("{component} {function}")
         }

@@ -1,8 +1,9 @@
-//! The span of a request in the log: everything that is logged while the node answers bears the request's facts.
+//! The request tracing span, which adds request details to everything logged while handling it.
 //!
 //! ```text
 //! client   DEBUG aspen::request: sends a write id=c17/4 shard=s3
-//! leader   DEBUG request{kind="write" client=5f0e.. shard=s3 id=c17/4}: aspen::request: answered took=1.2ms
+//! leader   DEBUG request{kind="write" client=5f0e.. shard=s3 id=c17/4}:
+//!                aspen::request: answered took=1.2ms
 //! replicas DEBUG aspen::request: applied id=c17/4 shard=s3 entry=90211
 //! ```
 
@@ -11,7 +12,7 @@ use aspen_core::protocol::{Request, RequestKind};
 use aspen_net::PeerId;
 use tracing::Span;
 
-/// Begins the span of a request. Costs nothing unless the log wants it.
+/// Creates a request's span. Costs nothing unless the log level enables it.
 pub fn span_of(from: PeerId, kind: RequestKind, shard: Option<ShardId>, request: &Request) -> Span {
     tracing::debug_span!(
         target: "aspen::request",
@@ -27,7 +28,9 @@ pub fn span_of(from: PeerId, kind: RequestKind, shard: Option<ShardId>, request:
 fn id_of(request: &Request) -> Option<RequestId> {
     match request {
         Request::Write { request, .. } => *request,
-        Request::Across { request, .. } | Request::CallAcross { request, .. } => Some(*request),
+        Request::CrossShard { request, .. } | Request::CrossShardCall { request, .. } => {
+            Some(*request)
+        }
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
-//! The answers of a node about itself and its cluster.
+//! Handlers for node and cluster status.
 //!
-//! Promises an answer at once, from the knowledge of this node: it may be old. Leaves out the
-//! status of one replica (`replica/status.rs`).
+//! Guarantees an immediate response based on local state, which may be stale. Out of scope: replica
+//! status (`replica/status.rs`).
 
 use aspen_core::ids::ShardId;
 use aspen_core::protocol::{ClusterInfo, DiskUse, ErrorReply, NodeStatus};
@@ -9,8 +9,8 @@ use aspen_core::protocol::{ClusterInfo, DiskUse, ErrorReply, NodeStatus};
 use crate::context::NodeContext;
 use crate::replica::LogBytes;
 
-/// Returns the cluster as this node knows it. A node that has just joined has no placement map yet, or one from
-/// before, and leaves the answer to others.
+/// Returns this node's view of the cluster. A newly joined node whose placement map is missing or
+/// predates its join defers to other nodes.
 pub fn cluster(node: &NodeContext) -> Result<ClusterInfo, ErrorReply> {
     let map = node.map();
     if map.placement.last_node < node.id() {
@@ -42,7 +42,7 @@ pub fn status(node: &NodeContext) -> NodeStatus {
     }
 }
 
-/// Returns the room that this node takes on its disk, with the system group's replica.
+/// Returns this node's disk usage, including the system group's replica.
 pub fn disk_use(node: &NodeContext) -> DiskUse {
     let logs: Vec<LogBytes> = node.replicas().map(|replica| replica.log_bytes()).collect();
     DiskUse {

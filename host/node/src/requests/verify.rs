@@ -1,8 +1,8 @@
-//! Hashes of whole states, for clients that compare the replicas of a shard.
+//! Full-state hashes, which clients use to compare a shard's replicas.
 //!
-//! Promises that all replicas hash their state as of one log entry, which the leader proposes, and
-//! that any node says at once how far its own hash is. Asked twice there are two entries, so asking
-//! again does no harm. Leaves out the hashing (`aspen-store`) and the comparison (`aspen-client`).
+//! Guarantees that all replicas hash their state at the same log entry, which the leader proposes,
+//! and that any node reports its progress immediately. Retrying is harmless and only adds another
+//! entry. Out of scope: hashing (`aspen-store`) and comparison (`aspen-client`).
 
 use aspen_core::ids::{Caller, LogIndex, ShardId};
 use aspen_core::protocol::{Command, ErrorReply, Response};
@@ -11,7 +11,7 @@ use aspen_net::PeerId;
 
 use crate::context::{NodeContext, led};
 
-/// Proposes that every replica hashes its state.
+/// Proposes the entry that makes every replica hash its state.
 pub async fn begin(
     node: &NodeContext,
     from: PeerId,
@@ -23,8 +23,7 @@ pub async fn begin(
     Ok(Response::Verifying { index })
 }
 
-/// Returns how far this node's replica is. A replica that has failed gives an answer too, and so
-/// does a node without a replica.
+/// Returns the local replica's hashing progress. Responds even if it has failed or is absent.
 pub fn found(node: &NodeContext, shard: ShardId, index: LogIndex) -> Result<Response, ErrorReply> {
     if shard.get() >= node.router().shards() {
         return Err(ErrorReply::NotFound { what: format!("shard {shard}") });

@@ -1,8 +1,8 @@
-//! Writes of clients: checked, proposed, and repeated while a transaction across shards is in the
-//! way.
+//! Validates and proposes client writes, retrying while a cross-shard transaction blocks them.
 //!
-//! Promises that only the leader proposes, that an entry is within its limit, and that a component
-//! is compiled before it is proposed. Leaves out transactions across shards (`across`).
+//! Guarantees that only the leader proposes, that entries respect the size limit, and that a
+//! component is compiled before it is proposed. Out of scope: cross-shard transactions
+//! (`cross_shard`).
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use aspen_core::refusal::Refusal;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::across::{locked_by, wait_for};
 use crate::admission::{Executor, Pass};
 use crate::authorization::check_signature;
 use crate::context::{NodeContext, led};
+use crate::cross_shard::{locked_by, wait_for};
 use crate::functions::{check_staged, compile_everywhere};
 use crate::limits::LOCKED_WAIT;
 use crate::peer::ComponentSource;
@@ -25,7 +25,7 @@ use crate::replica::{Replica, ReplicaError};
 use crate::requests::sender::Sender;
 use crate::requests::slow::{Waits, note};
 
-/// Proposes the command of a client and returns the outcome.
+/// Proposes a client's command and returns the outcome.
 pub async fn write(
     node: &NodeContext,
     from: &Sender<'_>,
@@ -35,7 +35,7 @@ pub async fn write(
     waits: &mut Waits,
 ) -> Result<Response, ErrorReply> {
     let mut since = Instant::now();
-    // Spares a useless check or compilation; Raft itself decides who may propose.
+    // This only avoids needless validation and compilation. Raft decides who may propose.
     let replica = led(node, shard)?;
     if !command.is_for_clients() || (request.is_none() && command != Command::OpenSession) {
         let reason = "a write needs a request id of an open session".into();
@@ -59,7 +59,7 @@ pub async fn write(
         return Ok(Response::Outcome(encode(&Outcome::Refused(refusal))));
     }
     if matches!(command, Command::Upload(_) | Command::FinishUpload { .. }) {
-        // Once more: the publisher may have been removed while the component was compiled.
+        // Check again, since the publisher may have been removed during compilation.
         Box::pin(check_signature(node, &command)).await?;
     }
     let tenant = from.tenant(&command);
@@ -83,7 +83,7 @@ pub async fn write(
         };
         note(&mut waits.turn, &mut since);
         let outcome = match pass? {
-            None => replica.propose_packed(entry.clone()).await,
+            None => replica.propose_batched(entry.clone()).await,
             Some(pass) => propose_inside(&replica, entry.clone(), pass).await,
         };
         note(&mut waits.log, &mut since);
@@ -96,8 +96,8 @@ pub async fn write(
     }
 }
 
-/// Checks the limits that the command alone decides. Every attempt gets the same refusal, so the
-/// refusal needs no entry.
+/// Checks the limits that depend only on the command. Every attempt is rejected the same way, so no
+/// log entry is needed.
 fn check_size(command: &Command) -> Result<(), Refusal> {
     match command {
         Command::Transact(transact) => transact.check(),
@@ -133,7 +133,8 @@ async fn check_upload(
     }
 }
 
-/// Proposes a heavy call. The call is over when its outcome is known, even if its client has gone.
+/// Proposes a heavy call. It counts as running until its outcome is known, even if the client
+/// disconnects.
 async fn propose_inside(
     replica: &Arc<Replica>,
     entry: Bytes,
@@ -141,10 +142,10 @@ async fn propose_inside(
 ) -> Result<Bytes, ReplicaError> {
     let replica = replica.clone();
     let proposed = tokio::spawn(async move {
-        let outcome = replica.propose_packed(entry).await;
+        let outcome = replica.propose_batched(entry).await;
         drop(pass);
         outcome
     });
-    // The task ends otherwise only with the runtime.
+    // The task exits without a result only when the runtime shuts down.
     proposed.await.unwrap_or(Err(ReplicaError::Unknown))
 }

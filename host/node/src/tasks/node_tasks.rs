@@ -1,7 +1,7 @@
-//! The tasks that end with the node.
+//! Tasks tied to the node's lifetime.
 //!
-//! Promises that no task runs once [`NodeTasks::stop`] has returned. A node that is dropped without
-//! a stop leaves its tasks to themselves: most hold a weak reference and end by that.
+//! Guarantees that no task runs after [`NodeTasks::stop`] returns. Dropping a node without stopping
+//! it detaches its tasks; most hold a weak reference and exit on their own.
 
 use std::sync::Mutex;
 
@@ -12,18 +12,18 @@ use tokio::task::JoinHandle;
 pub struct NodeTasks(Mutex<Vec<JoinHandle<()>>>);
 
 impl NodeTasks {
-    /// Runs a task until the task is over or the node stops.
+    /// Runs a task until it completes or the node stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let task = tokio::spawn(task);
         self.0.lock().expect("no panic under the lock").push(task);
     }
 
-    /// Ends all tasks, one after the other.
+    /// Stops all tasks, one at a time.
     pub async fn stop(&self) {
         let tasks = std::mem::take(&mut *self.0.lock().expect("no panic under the lock"));
         for task in tasks {
             task.abort();
-            // An aborted task gives an error, and that is no news.
+            // An aborted task is expected to return an error.
             let _ = task.await;
         }
     }

@@ -1,7 +1,7 @@
-//! Jobs about shards, at most one per shard at a time.
+//! Runs at most one job per shard at a time.
 //!
-//! Promises that a job which takes long holds up no other shard. The jobs run only while
-//! [`ShardJobs::next`] is awaited, and they end when their owner is dropped.
+//! Guarantees that a slow job does not delay other shards. Jobs run only while [`ShardJobs::next`]
+//! is awaited, and are canceled when their owner is dropped.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use aspen_core::ids::ShardId;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 
-/// The jobs that run now. Each gives a `T`.
+/// The running jobs, each of which returns a `T`.
 pub struct ShardJobs<T> {
     busy: BTreeSet<ShardId>,
     running: FuturesUnordered<BoxFuture<'static, (ShardId, T)>>,
@@ -22,25 +22,25 @@ impl<T> Default for ShardJobs<T> {
 }
 
 impl<T> ShardJobs<T> {
-    /// True if a job of `shard` runs.
+    /// Returns true if a job is running for `shard`.
     pub fn is_busy(&self, shard: ShardId) -> bool {
         self.busy.contains(&shard)
     }
 
-    /// True if no job runs.
+    /// Returns true if no jobs are running.
     pub fn is_empty(&self) -> bool {
         self.busy.is_empty()
     }
 
-    /// Starts a job of `shard`. No job of that shard may run.
+    /// Starts a job for `shard`, which must not already have one.
     pub fn start(&mut self, shard: ShardId, job: impl Future<Output = T> + Send + 'static) {
         let is_new = self.busy.insert(shard);
         debug_assert!(is_new, "one job per shard");
         self.running.push(Box::pin(async move { (shard, job.await) }));
     }
 
-    /// Waits until a job is over; returns its shard and its result, or `None` at once if no job
-    /// runs. May be cancelled: no result is lost.
+    /// Waits for a job to finish and returns its shard and result. Returns `None` immediately if no
+    /// jobs are running. This method is cancel safe.
     pub async fn next(&mut self) -> Option<(ShardId, T)> {
         let (shard, result) = self.running.next().await?;
         self.busy.remove(&shard);

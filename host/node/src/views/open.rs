@@ -1,34 +1,34 @@
-//! Opening a view of several shards that is of one moment.
+//! Opens a point-in-time view of multiple shards.
 //!
 //! ```text
 //!             s1      s2      s3
-//! Hold all     .       .       .      no new transactions across shards; the others end
-//! Pin all      |-------------------   gate closed: nothing more is applied, or answered
+//! Hold all     .       .       .      no new cross-shard transactions; existing ones finish
+//! Pin all      |-------------------   gate closed: nothing more is applied or acknowledged
 //!              |       |-----------
 //!              |       |       |---
-//!                                  T  all gates are closed here: the moment of the view
-//! Confirm all  .       .       .      gates open; each leader shows that it led at T
+//!                                  T  all gates are closed: the view's point in time
+//! Confirm all  .       .       .      gates open; each leader proves that it was leader at T
 //! ```
 //!
-//! Why the view is of one moment of the strict serial order, T:
+//! The view corresponds to a single point T in the strict serial order:
 //!
-//! 1. **A write that was acknowledged before T is in the view.** The leader acknowledges, after
-//!    applying. At T the leader of each shard is the node that pinned: that node led in the same
-//!    term when it pinned and, by a heartbeat round that began after T, when it confirmed. So no
-//!    other node acknowledged anything in between, and everything of earlier leaders was applied
-//!    before the node pinned. The node itself has applied nothing since it pinned: a gate that was
-//!    opened before its time fails the confirmation.
-//! 2. **A write that began after T is not in the view**: the view was pinned before.
-//! 3. **A transaction across shards is in the view whole or not at all.** A shard is pinned only
-//!    when no transaction holds keys of the range there for writing. A transaction that is decided
-//!    at T was prepared on every shard before, so on every shard it is finished, for otherwise it
-//!    would hold its keys; a transaction that is finished anywhere was decided before, and is in
-//!    the view by 1. Of a transaction that is not decided at T no shard shows anything.
+//! 1. **A write acknowledged before T is in the view.** The leader acknowledges after applying. The
+//!    node that pinned a shard was its leader at T, because it led in the same term when pinning
+//!    and when confirming (with a heartbeat round started after T). No other node can have
+//!    acknowledged anything in between, and all entries from earlier leaders were applied before
+//!    pinning. The node itself applied nothing after pinning, since confirmation fails if the gate
+//!    opened early.
+//! 2. **A write that began after T is not in the view**, because the view was already pinned.
+//! 3. **A cross-shard transaction is either fully visible or invisible.** A shard is pinned only
+//!    when the range has no write locks. A transaction decided by T was already prepared on every
+//!    shard, so it must have finished on all of them or it would still hold its locks. A
+//!    transaction that finished anywhere was decided earlier and is in the view by (1). A
+//!    transaction undecided at T is not visible on any shard.
 //!
-//! Nothing of a view is in a log. The hold sees to it that the third step finds no locks under
-//! load; a node that does not respect the hold makes the view be tried again, never wrong. A range
-//! on one shard needs no gate: its view is a linearizable read that stays. Leaves out the steps at
-//! each leader (`steps.rs`).
+//! Views write nothing to the log. The hold ensures that the lock check in (3) can pass under load.
+//! A node that ignores the hold causes a retry, never an incorrect view. A single-shard range needs
+//! no gate: its view is a linearizable read that is kept open. Out of scope: the steps on each
+//! leader (`steps.rs`).
 
 use std::time::Duration;
 
@@ -41,18 +41,18 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use crate::across::wait_for;
 use crate::ask::ask;
 use crate::context::{NodeContext, led};
-use crate::limits::{ACROSS_WAIT, LOCKED_WAIT, VIEW_STEP_PAUSES, VIEW_STEP_WAIT};
+use crate::cross_shard::wait_for;
+use crate::limits::{CROSS_SHARD_WAIT, LOCKED_WAIT, VIEW_STEP_PAUSES, VIEW_STEP_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
 use crate::replica::Replica;
 use crate::views::steps::pin;
 
-/// Opens a view for reading `range`; `shard` is the one on which the range lies, or shard 0.
+/// Opens a view of `range`. `shard` is the shard that contains the range, or shard 0.
 ///
-/// The other choice was locks of a two-phase read. They would put every scan into every log, twice,
-/// and need the check of the range in apply, which is bounded to 10,000 keys.
+/// The alternative, a two-phase read with locks, would add two entries to every log for each scan.
+/// It would also need range validation in apply, which is limited to 10,000 keys.
 pub async fn open(
     node: &NodeContext,
     shard: ShardId,
@@ -76,7 +76,7 @@ fn new_id() -> ViewId {
 }
 
 pub fn too_many() -> ErrorReply {
-    ErrorReply::Unavailable { reason: "too many consistent scans are under way".into() }
+    ErrorReply::Unavailable { reason: "too many consistent scans are in progress".into() }
 }
 
 /// Opens a view of one shard.
@@ -100,15 +100,15 @@ async fn alone(
 
 const LEAD_CHANGES: &str = "the lead of a shard changes";
 
-/// The reason why a view of all shards did not come about.
+/// The reason a view of all shards could not be opened.
 enum ViewFailure {
-    /// This transaction holds keys of the range on that shard.
+    /// This transaction holds locks in the range on this shard.
     Locked(ShardId, TxnId),
     /// Too many views are open on a shard.
     Full,
-    /// Another try may do, for that reason.
+    /// A retryable failure, with its reason.
     Again(&'static str),
-    /// These shards do not answer.
+    /// These shards did not respond.
     Silent(Vec<ShardId>),
 }
 
@@ -119,12 +119,12 @@ async fn together(
     range: &KeyRange,
     viewer: Viewer,
 ) -> Result<ViewInfo, ErrorReply> {
-    let until = Instant::now() + ACROSS_WAIT;
+    let until = Instant::now() + CROSS_SHARD_WAIT;
     let unavailable = |reason: String| ErrorReply::Unavailable { reason };
-    // A tenant's requests must not fill the line for the lock, nor pause the shards in vain.
+    // Keep a tenant from flooding the lock queue or pausing the shards needlessly.
     let waiting = home.views.reserve(viewer).ok_or_else(too_many)?;
     let waiting = (!viewer.owner.is_admin()).then_some(waiting);
-    let alone = tokio::time::timeout(ACROSS_WAIT, home.views.opening.lock()).await;
+    let alone = tokio::time::timeout(CROSS_SHARD_WAIT, home.views.opening.lock()).await;
     let Ok(_alone) = alone else { return Err(unavailable("others open views".into())) };
     drop(waiting);
     let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
@@ -134,7 +134,7 @@ async fn together(
             Ok(parts) => return Ok(ViewInfo { view, parts }),
             Err(failure) => failure,
         };
-        // A leader that does not hear this finds out by the clock.
+        // A leader that misses this message times out instead.
         let _: Result<_, ViewFailure> = all(node, ViewStep::Close(view)).await;
         let reason = match failure {
             ViewFailure::Full => return Err(too_many()),
@@ -144,15 +144,15 @@ async fn together(
             ViewFailure::Again(why) => why.to_string(),
             ViewFailure::Locked(shard, by) => {
                 let unlock = LeaderRequest::View(ViewStep::Unlock(by));
-                // The next attempt shows if the transaction is over now.
+                // The next attempt will show whether the transaction has finished.
                 let _: Option<LeaderReply> = ask(node, shard, unlock, VIEW_STEP_WAIT).await;
-                format!("transaction {by} is under way on {shard}")
+                format!("transaction {by} is in progress on {shard}")
             }
         };
         if Instant::now() >= until {
             return Err(unavailable(reason));
         }
-        // Another node that takes itself for the leader may be in the way: chance lets one pass.
+        // Add jitter, since another node that believes it is the leader may be competing.
         sleep(backoff.pause().mul_f64(rand::random_range(0.0..1.0))).await;
     }
 }
@@ -169,7 +169,7 @@ async fn attempt(
     if confirmed == parts { Ok(parts) } else { Err(ViewFailure::Again(LEAD_CHANGES)) }
 }
 
-/// Takes a step on all shards; returns the address of the node that took it on each.
+/// Runs a step on all shards and returns the address of the node that handled each.
 async fn all(node: &NodeContext, step: ViewStep) -> Result<Vec<(ShardId, String)>, ViewFailure> {
     let one = async |shard| {
         let answer = ask_for_step(node, shard, &LeaderRequest::View(step.clone())).await;
@@ -197,8 +197,8 @@ async fn all(node: &NodeContext, step: ViewStep) -> Result<Vec<(ShardId, String)
     }
 }
 
-/// Asks the leader of a shard to take a step, and again while there is no answer: of many shards' answers one is often
-/// lost, and a view needs them all.
+/// Sends a step to a shard's leader, retrying if there is no response. With many shards a lost
+/// response is common, and a view needs all of them.
 async fn ask_for_step(
     node: &NodeContext,
     shard: ShardId,

@@ -1,27 +1,27 @@
-//! The steps towards a view of several shards, as the leader of one shard takes them.
+//! The steps that each shard's leader runs to open a multi-shard view.
 //!
 //! ```text
-//! Hold      no transaction across shards begins here; those that had begun come to their end
-//! Pin       leads? then a view of the applied state, and a gate: nothing more is applied meanwhile
-//! Confirm   every shard is pinned: the gate opens. Leads still, in the same term? then it is a view
-//! Close     forget the view, however far it came
+//! Hold      stop starting cross-shard transactions; finish those in flight
+//! Pin       confirm leadership, pin the applied state, and close the gate to pause apply
+//! Confirm   all shards are pinned: open the gate; valid if still the leader in the same term
+//! Close     discard the view at any stage
 //! ```
 //!
-//! Promises of a confirmed view: the view has every write that was acknowledged before the pinning
-//! began and none that began after the last shard was pinned (`open.rs` says why). Each step can be
-//! taken twice, for an answer may be lost. Leaves out the bounds on views (`replica/open_views.rs`).
+//! Guarantees that a confirmed view includes every write acknowledged before pinning began, and
+//! none that began after the last shard was pinned (see `open.rs`). Steps are idempotent, because
+//! responses may be lost. Out of scope: view limits (`replica/open_views.rs`).
 
 use aspen_core::ids::ViewId;
 use aspen_core::key::KeyRange;
 use tokio::time::Instant;
 
-use crate::across::unlocked;
 use crate::context::NodeContext;
+use crate::cross_shard::unlocked;
 use crate::limits::{HOLD_MAX, HOLD_PATIENCE, LOCKED_WAIT};
 use crate::peer::{ViewReply, ViewStep, Viewer};
 use crate::replica::{Replica, ReplicaError};
 
-/// Takes a step as the leader of `home`.
+/// Runs a step on the leader of `home`.
 pub async fn take_step(
     node: &NodeContext,
     home: &Replica,
@@ -52,7 +52,7 @@ pub async fn take_step(
     }
 }
 
-/// Forgets a view on one shard, and ends the hold for the view.
+/// Closes a view on one shard and releases its hold.
 pub fn close(node: &NodeContext, home: &Replica, view: ViewId) {
     node.attempts().release(home.id, view);
     home.views.close(view);
@@ -65,8 +65,8 @@ pub fn close_all(node: &NodeContext, view: ViewId) {
     }
 }
 
-/// Pins a view of the applied state, as the leader. If `is_gated`, nothing more is applied until
-/// the view is confirmed; otherwise the view can be read at once.
+/// Pins a view of the leader's applied state. If `is_gated`, apply pauses until the view is
+/// confirmed; otherwise the view is readable immediately.
 pub async fn pin(
     home: &Replica,
     view: ViewId,
@@ -91,7 +91,7 @@ pub async fn pin(
 
 async fn confirm(home: &Replica, view: ViewId) -> Result<ViewReply, ReplicaError> {
     let Some(pinned_at) = home.views.open_gate(view) else { return Ok(ViewReply::Lost) };
-    // Another leader in between could have shown writes that this replica had not applied.
+    // An intervening leader could have exposed writes that this replica had not applied.
     let confirmed_at = home.leads().await?;
     let is_same_lead = confirmed_at.leader_id == pinned_at.leader_id;
     Ok(if is_same_lead { ViewReply::Done } else { ViewReply::Lost })

@@ -1,7 +1,7 @@
 //! Applying entries in batches.
 //!
-//! Promises that a batch of entries becomes visible at once and is answered after that, and that the
-//! state which an entry asks to verify is the one after this very entry.
+//! Guarantees that a batch becomes visible atomically before it is acknowledged, and that a verify
+//! entry hashes the state immediately after that entry.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ use crate::sync::lock;
 use crate::types::{EncodedOutcomes, LogId, RaftEntry, TypeConfig, weight};
 
 impl ApplyWorker {
-    /// Applies entries; the replies of each batch go to `replies`.
+    /// Applies entries and sends each batch's replies to `replies`.
     pub(super) fn apply(
         &mut self,
         entries: Vec<EntryResponder<TypeConfig>>,
@@ -40,14 +40,14 @@ impl ApplyWorker {
             tracing::trace!(target: "aspen::timeline", "applied");
             let batch = applied.map_err(|(log_id, fault)| self.stopped(log_id, &fault))?;
             if !batch.is_empty() {
-                // Raft may be stopping: then nobody is told, as if the replica had stopped before.
+                // If Raft is shutting down, drop the replies as if the replica had already stopped.
                 let _: Result<(), _> = replies.send(batch);
             }
         }
         Ok(())
     }
 
-    /// Makes the error that Raft gets for a fault.
+    /// Converts a fault into an error for Raft.
     fn stopped(&self, log_id: Option<LogId>, fault: &HostError) -> io::Error {
         let shard = self.shared.owner.shard;
         let path = lock(&self.shared.live).file.path.clone();
@@ -79,7 +79,7 @@ impl ApplyWorker {
         Ok(replies)
     }
 
-    /// Ends the batch, starts the hash of the state after the entry of `index`, and begins another batch.
+    /// Finishes the batch, starts hashing the state as of `index`, and begins a new batch.
     fn verify(&mut self, index: LogIndex) -> Result<(), HostError> {
         let requested = self.shared.verifications.begin(index, self.state.header().keys);
         self.state.commit()?;
@@ -88,7 +88,7 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Applies an entry. Returns its outcomes, and its index if the entry asks for the hash of the state.
+    /// Applies an entry. Returns its outcomes, and its index if it requests a state hash.
     fn apply_one(
         &mut self,
         entry: RaftEntry,
@@ -109,12 +109,12 @@ impl ApplyWorker {
             begun = now;
         };
         apply_entry(&mut self.state, &*self.functions, shard, self.router, entry, each)?;
-        self.shared.packed.fetch_add(outcomes.len().saturating_sub(1) as u64, Ordering::Relaxed);
+        self.shared.batched.fetch_add(outcomes.len().saturating_sub(1) as u64, Ordering::Relaxed);
         Ok((EncodedOutcomes(outcomes), verify))
     }
 }
 
-/// Records the call that an entry made at an index and a time, if it made one.
+/// Records the entry's function call, if any, with its index and timestamp.
 fn record_call(
     calls: &CallRecorder,
     took: Duration,

@@ -1,7 +1,7 @@
-//! Applying one entry of Raft's log to a state: an entry of Aspen, a pack of them, or one of Raft's own.
+//! Applies one Raft log entry: an Aspen entry, a batch of them, or an internal Raft entry.
 //!
-//! Promises that an entry is applied once: an entry at or before the last applied one is a fault. Leaves
-//! out the rules of commands (`aspen-core`).
+//! Guarantees that an entry is applied only once; one at or before the last applied index is a
+//! fault. Out of scope: command semantics (`aspen-core`).
 
 use aspen_core::apply::AppliedEntry;
 use aspen_core::function::Functions;
@@ -14,7 +14,7 @@ use openraft::EntryPayload;
 use crate::buffer::BufferedState;
 use crate::types::{Proposal, RaftEntry, StoredMembership};
 
-/// Applies one entry of Raft. Calls `each` after each entry of Aspen in it, with the state then and the result.
+/// Applies one Raft entry, calling `each` with the state and result after each Aspen entry in it.
 pub fn apply_entry(
     state: &mut BufferedState,
     functions: &dyn Functions,

@@ -1,4 +1,4 @@
-//! Replacing the file of a state: by a snapshot from another replica, or by a smaller copy of itself.
+//! Replaces a state file with another replica's snapshot or with a compacted copy.
 
 use snafu::ResultExt;
 
@@ -13,8 +13,8 @@ use crate::state::{SqliteState, StateFile, StateFileError};
 use crate::sync::lock;
 
 impl ApplyWorker {
-    /// Replaces the state by that of `snapshot`. Readers go over to the new file; the old one is
-    /// deleted when the new one is in place.
+    /// Replaces the state with `snapshot`. Readers switch to the new file, and the old one is
+    /// deleted once the new one is in place.
     pub(super) fn install(&mut self, snapshot: Snapshot) -> Result<(), StoreError> {
         let Shared { owner, snapshots, snapshot_due, live, .. } = &*self.shared;
         let current = lock(live).file.clone();
@@ -30,13 +30,13 @@ impl ApplyWorker {
         *lock(live) = next;
         self.shared.changed.notify_one();
         self.shared.close_idle();
-        // The content of the old file is given up: an error on closing it means nothing any more.
+        // The old file is being discarded, so errors from closing it do not matter.
         drop(self.flusher.replace(state));
         files::remove_large_database(&current.path)
     }
 
-    /// Goes over to `file`, which has all that was flushed; the memtables stay. Readers follow, and the flusher
-    /// deletes the old file.
+    /// Switches to `file`, which contains all flushed data, and keeps the memtables. Readers switch
+    /// too, and the flusher deletes the old file.
     pub(super) fn go_over_to(
         &mut self,
         file: StateFile,

@@ -1,8 +1,8 @@
 //! Building a snapshot of one shard.
 //!
-//! A snapshot is a copy of the file, after a flush of everything applied. Promises that the snapshot
-//! counts as built only when both it and the live file up to it are on disk, because openraft deletes
-//! the log up to it, and when its state is confirmed (`snapshot/confirmation.rs`).
+//! A snapshot is a copy of the state file, taken after flushing all applied entries. Because
+//! openraft purges the log up to it, a snapshot is reported as built only once it and the live file
+//! are durable up to that point and its state is confirmed (`snapshot/confirmation.rs`).
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -14,7 +14,7 @@ use openraft::storage::RaftSnapshotBuilder;
 
 use super::worker_handle::WorkerHandle;
 use crate::error::StoreError;
-use crate::files::{Hurry, PacedWork};
+use crate::files::{Boost, ThrottledWork};
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};
@@ -25,7 +25,8 @@ use crate::types::TypeConfig;
 /// Builds a snapshot of one shard.
 pub struct SnapshotBuilder {
     pub(super) handle: Weak<WorkerHandle>,
-    /// True if Raft cannot go on without the snapshot. Other snapshots rest between their steps (`files/pace.rs`).
+    /// True if Raft is blocked on the snapshot. Other snapshots are throttled
+    /// (`files/throttle.rs`).
     pub(super) is_awaited: bool,
 }
 
@@ -41,7 +42,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let handle = self.handle()?;
         let shared = handle.shared.clone();
-        let hurry = self.is_awaited.then(Hurry::begin);
+        let boost = self.is_awaited.then(Boost::begin);
         shared.snapshot_due.set_copying(true);
         let copying = shared.copying.lock().await;
         let begun = shared.snapshot_due.begun();
@@ -49,16 +50,16 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let copy = |shared: &Shared| {
             let (path, begun) = (lock(&shared.live).file.path.clone(), Instant::now());
             let built = shared.snapshots.build(&path)?;
-            let _paced = PacedWork::begin();
+            let _throttled = ThrottledWork::begin();
             state::sync(&path)?;
             lock(&shared.snapshot_times).count(begun.elapsed().as_micros() as u64);
             Ok(built)
         };
         let built = on_disk(&shared, copy).await?;
         shared.snapshot_due.set_copying(false);
-        drop((copying, handle, hurry));
+        drop((copying, handle, boost));
         shared.confirmation.of(built.meta.last_log_id.index().unwrap_or(0)).await;
-        // Held until the snapshot is in its place: nobody opens the folder meanwhile.
+        // Held until the snapshot is in place, so that the directory cannot be reopened.
         let _handle = self.handle()?;
         let adopt = move |shared: &Shared| {
             let current = shared.snapshots.adopt(built)?;
@@ -76,7 +77,7 @@ async fn on_disk(
     step: impl FnOnce(&Shared) -> Result<Snapshot, StoreError> + Send + 'static,
 ) -> io::Result<Snapshot> {
     let shared = shared.clone();
-    // openraft ends the group after any error, so the replica must say that it has stopped.
+    // openraft stops the group on any error, so mark the replica as failed.
     let run = move || step(&shared).inspect_err(|error| shared.fail(error));
     Ok(Runtime::spawn_blocking(run).await??)
 }

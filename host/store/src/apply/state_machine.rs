@@ -1,7 +1,7 @@
-//! A shard's state machine as openraft uses it: entries in, outcomes out, snapshots both ways.
+//! The openraft state machine for a shard. Applies entries, and builds and installs snapshots.
 //!
-//! Promises not to block the tasks that call it: it collects the entries that are ready and leaves the
-//! work to the apply worker (`worker.rs`), and snapshots to a blocking task (`snapshot_builder.rs`).
+//! Guarantees that calling tasks are not blocked. Ready entries are handed to the apply worker
+//! (`worker.rs`), and snapshots are built in a blocking task (`snapshot_builder.rs`).
 
 use std::io;
 use std::path::PathBuf;
@@ -35,22 +35,22 @@ use crate::snapshot::{Snapshot, SnapshotFile, Snapshots};
 use crate::state::{Owner, StateFileError};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, weight};
 
-/// One replica of one shard, as openraft runs it.
+/// The openraft instance for one replica.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// The settings of a state machine.
 #[derive(Clone, Debug)]
 pub struct StateConfig {
-    /// Folder of the state, made if it is missing; nothing else may be in it.
+    /// The state directory, created if missing. It must not contain other files.
     pub dir: PathBuf,
-    /// The shard whose state this is.
+    /// The shard that owns this state.
     pub shard: ShardId,
     /// The map of all shards.
     pub router: ShardRouter,
     /// The node and its cluster.
     pub identity: Identity,
-    /// The last deleted entry of the shard's log ([`crate::ShardLog::purged`]): a state that ends before
-    /// this entry is lost.
+    /// The last purged log entry ([`crate::ShardLog::purged`]). A state that ends before this entry
+    /// is considered lost.
     pub purged: Option<LogId>,
 }
 
@@ -60,7 +60,7 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Opens the state in a folder. Creates the state if none exists, and rebuilds it if it is damaged.
+    /// Opens the state in a directory, creating it if missing and rebuilding it if corrupt.
     pub fn open(
         config: StateConfig,
         functions: Arc<dyn Functions>,
@@ -68,14 +68,14 @@ impl StateMachine {
         Self::open_bounded(config, functions, MEMTABLE_BYTES_MAX)
     }
 
-    /// Does as [`Self::open`], with another bound on the memory of the memtables.
+    /// Like [`Self::open`], with a custom memtable size limit.
     pub(crate) fn open_bounded(
         config: StateConfig,
         functions: Arc<dyn Functions>,
         memtable_bytes_max: usize,
     ) -> Result<(StateMachine, StateReader), StoreError> {
         let StateConfig { dir, shard, router, identity, purged } = config;
-        let what = "creating folder";
+        let what = "creating directory";
         std::fs::create_dir_all(&dir).context(FileSnafu { what, path: &dir })?;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
@@ -101,7 +101,7 @@ impl StateMachine {
             memtable_bytes_max,
             flush_waiters: vec![],
             next_flush_waiters: vec![],
-            tidy_waiter: None,
+            vacuum_waiter: None,
             copying: None,
             functions,
             router,
@@ -116,9 +116,9 @@ impl StateMachine {
         Ok((StateMachine { handle: Arc::new(handle) }, reader))
     }
 
-    /// Builds a snapshot before Raft starts, if none reaches to the last deleted entry of the log. A
-    /// log that a full disk or a power failure left behind the state is deleted up to the state, and
-    /// then nothing else would hold the entries that another replica needs first.
+    /// Builds a snapshot before Raft starts if none covers the last purged entry. A log that trails
+    /// the state after a full disk or power failure is purged up to the state, which would
+    /// otherwise leave lagging replicas nothing to catch up from.
     pub async fn cover(&mut self, purged: Option<LogId>) -> io::Result<()> {
         if self.handle.shared.snapshots.last() < purged {
             self.get_snapshot_builder().await.build_snapshot().await?;
@@ -126,7 +126,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Writes everything applied to the file.
+    /// Flushes all applied entries to the file.
     #[cfg(test)]
     pub(crate) async fn flush(&self) -> io::Result<()> {
         self.handle.request(|done| ApplyRequest::Flush { done }).await?
@@ -170,8 +170,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Returns `None` if a snapshot is not worth its cost: Raft asks every n entries, and goes on without
-    /// one.
+    /// Returns `None` if a snapshot is not worth its cost. Raft requests one every n entries and
+    /// can continue without it.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let shared = &self.handle.shared;
         let is_due = force || shared.snapshot_due.take(shared.used_bytes());

@@ -1,17 +1,16 @@
-//! Hashing a shard's whole state as of one entry, while apply goes on.
+//! Hashes a shard's entire state as of one entry, concurrently with apply.
 //!
 //! ```text
 //! apply      ... entries, Verify | view, copy of the resident parts | entries ...
 //! verifier                         ----- reads the whole view and hashes it ----- result
 //! ```
 //!
-//! The resident parts are those that live in memory whole (sessions, leases, tombstones ...).
-//! Promises a hash of exactly the state after the entry, read from the file by a connection of its own,
-//! so that no page of it is taken from memory; and that a damaged row stops the replica, as if
-//! apply had read the row. Apply pays for the copy: some milliseconds, some hundred if there are as
-//! many leases as allowed. The file's rows of the resident parts lag behind: only their checksums are
-//! compared, and the next start loads their content. Leaves out the comparison of hashes
-//! (`aspen-client`).
+//! The resident parts are those held entirely in memory, such as sessions, leases and tombstones.
+//! Guarantees that the hash covers exactly the state after the entry, read through a separate
+//! connection to bypass cached pages. A corrupt row stops the replica, as it would in apply. The
+//! copy blocks apply for a few milliseconds, or a few hundred at the lease limit. The stored rows
+//! for resident parts lag behind, so only their checksums are verified; their contents are loaded
+//! at the next startup. Out of scope: comparing hashes (`aspen-client`).
 
 use std::sync::Arc;
 
@@ -25,17 +24,16 @@ use crate::replica::{RequestedVerification, Shared, VerificationTask};
 use crate::runtime::{Pool, Worker};
 use crate::state::ResidentStore;
 
-/// The worker that hashes one state after the other. It starts with the first one.
+/// A worker that hashes states one at a time. Started on first use.
 #[derive(Default)]
 pub struct Verifier {
-    // In this order they are dropped: without senders the worker ends, then it is waited for.
+    // Drop order matters: dropping the senders stops the worker, which is then joined.
     wake: Option<mpsc::Sender<()>>,
     worker: Option<Worker>,
 }
 
 impl Verifier {
-    /// Takes a view of the state between two batches and starts its hash. A failure to do so is the
-    /// result.
+    /// Pins the state between batches and starts hashing it. Any failure becomes the result.
     pub fn hash(
         &mut self,
         shared: &Arc<Shared>,
@@ -59,12 +57,12 @@ impl Verifier {
             self.worker = Some(Pool::Background.spawn(work(shared.clone(), woken))?);
             self.wake = Some(wake);
         }
-        // If it is full, the worker has been woken already.
+        // A full channel means that a wakeup is already pending.
         let _: Option<Result<(), _>> = self.wake.as_ref().map(|wake| wake.try_send(()));
         Ok(())
     }
 
-    /// Ends the worker. The caller gives its work up before (`Verifications::give_up`).
+    /// Stops the worker. The caller must cancel its work first (`Verifications::give_up`).
     pub async fn stop(self) {
         let Self { wake, worker } = self;
         drop(wake);
@@ -88,7 +86,7 @@ fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerificatio
     drop(task);
     match hashed {
         Ok(Some(result)) => requested.set(result),
-        // Nobody asks for it any more.
+        // The result is no longer needed.
         Ok(None) => {}
         Err(fault) => {
             let reason = format!("verifying: {}", chain(&fault));
@@ -98,22 +96,22 @@ fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerificatio
     }
 }
 
-/// Hashes a state, and counts the keys of its quotas again; returns nothing if no client asks for the result any more.
+/// Hashes a state and recounts quota usage. Returns `None` if the result is no longer needed.
 fn hash(
     task: &VerificationTask,
     requested: &RequestedVerification,
 ) -> Result<Option<Verification>, HostError> {
     let VerificationTask { transaction, resident, header } = task;
     let of = header.keys;
-    let goes_on = |keys| {
+    let continues = |keys| {
         requested.set(Verification::Running { keys, of });
         requested.is_wanted()
     };
     let view = transaction.view();
-    let Some(hash) = hash_state(&view, resident, header, &goes_on)? else { return Ok(None) };
+    let Some(hash) = hash_state(&view, resident, header, &continues)? else { return Ok(None) };
     let stored = ResidentStore::load(transaction.db());
     stored.map_err(|error| HostError::new("reading what lives in memory", error))?;
-    // The replica goes on: all replicas may have the same wrong count, and no data is harmed.
+    // Keep the replica running: all replicas may share the wrong count, and the data is intact.
     Ok(Some(match resident.quotas.first_miscounted(&view, &|| requested.is_wanted())? {
         None => Verification::Done(hash),
         Some(quota) => {

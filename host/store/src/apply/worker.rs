@@ -1,12 +1,11 @@
 //! The worker that changes a shard's state.
 //!
-//! Promises that the memory of writes which are not yet in the file is bounded, because apply waits when
-//! the flusher is behind; and that after the first fault nothing is applied or written any more: the
-//! fault is remembered, the replica stops, and a restart begins from the last flush.
+//! Guarantees bounded memory for unflushed writes, because apply stalls when the flusher falls
+//! behind. After the first fault, nothing more is applied or written: the fault is recorded, the
+//! replica stops, and a restart resumes from the last flush.
 //!
-//! A flush is due when the memtables are full, or when the file is needed: for a snapshot, to give room
-//! back, or at the end. The result of applying an entry does not depend on it. The entries themselves are
-//! applied in `batch.rs`.
+//! A flush is triggered by full memtables, a snapshot, a vacuum or shutdown. Flush timing does not
+//! affect the result of applying an entry. Entries are applied in `batch.rs`.
 
 use std::io;
 use std::pin::pin;
@@ -20,8 +19,8 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher};
 use crate::error::chain;
-use crate::files::{Hurry, hurry_for, note_backlog};
-use crate::limits::{BACKLOG_HURRY, HURRY_PART};
+use crate::files::{Boost, boost_for, note_backlog};
+use crate::limits::{BACKLOG_BOOST, BOOST_PART};
 use crate::recovery;
 use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
 use crate::sync::{CompletionSender, lock};
@@ -33,13 +32,13 @@ pub struct ApplyWorker {
     pub flusher: Flusher,
     pub verifier: Verifier,
     pub memtable_bytes_max: usize,
-    /// Senders of requests that wait for the flush that runs.
+    /// Requests waiting for the current flush.
     pub flush_waiters: Vec<CompletionSender>,
-    /// Senders of requests that wait for the flush after it.
+    /// Requests waiting for the next flush.
     pub next_flush_waiters: Vec<CompletionSender>,
-    /// The sender of a request to give room back.
-    pub tidy_waiter: Option<CompletionSender>,
-    /// Held while the flusher gives room back.
+    /// The pending vacuum request.
+    pub vacuum_waiter: Option<CompletionSender>,
+    /// Held while the flusher reclaims space.
     pub copying: Option<OwnedMutexGuard<()>>,
     pub functions: Arc<dyn Functions>,
     pub router: ShardRouter,
@@ -80,7 +79,7 @@ impl ApplyWorker {
             ApplyRequest::Inspect(inspection) => return self.inspect(inspection),
             ApplyRequest::Hold(inspection) => return self.hold(inspection).await,
             ApplyRequest::Flush { done } => return self.next_flush_waiters.push(done),
-            ApplyRequest::Tidy { done } => return self.tidy_waiter = Some(done),
+            ApplyRequest::Vacuum { done } => return self.vacuum_waiter = Some(done),
             ApplyRequest::Apply { entries, replies, done } => {
                 while self.is_full() && self.flusher.is_running() {
                     self.flush_ends().await;
@@ -92,7 +91,7 @@ impl ApplyWorker {
                 .await;
                 let before = self.state.unwritten_bytes();
                 let applied = self.guarded(|worker| worker.apply(entries, replies));
-                self.hurry_if_behind(before);
+                self.boost_if_behind(before);
                 (applied, done)
             }
             ApplyRequest::Install { snapshot, done } => {
@@ -106,29 +105,28 @@ impl ApplyWorker {
         let _: Result<(), io::Result<()>> = done.send(result);
     }
 
-    /// Runs an inspection. A failed replica answers nothing: the caller sees the answer's other end
-    /// dropped.
+    /// Runs an inspection. A failed replica drops the reply channel instead.
     fn inspect(&mut self, inspection: Inspection) {
         let result = self.guarded(|worker| {
             worker.state.begin();
             inspection(&worker.state);
             worker.state.commit().map_err(|fault| io::Error::other(chain(&fault)))
         });
-        // Remembered if it is the first.
+        // The first failure has already been recorded.
         let _: io::Result<()> = result;
     }
 
-    /// Runs an inspection, and waits as long as it demands. The caller bounds the wait.
+    /// Runs an inspection and pauses for as long as it requires. The caller bounds the wait.
     async fn hold(&mut self, inspection: HeldInspection) {
         let mut opened = None;
         let result = self.guarded(|worker| {
             opened = inspection(&worker.state);
             Ok(())
         });
-        // It fails only if the replica had failed before.
+        // Fails only if the replica has already failed.
         let _: io::Result<()> = result;
         if let Some(opened) = opened {
-            // Nothing is ever sent: the gate is dropped.
+            // Nothing is ever sent; dropping the gate is the signal.
             let _: Result<(), _> = opened.await;
         }
     }
@@ -145,8 +143,7 @@ impl ApplyWorker {
         let Self { shared, state, flusher, verifier, alive, .. } = self;
         shared.verifications.give_up();
         verifier.stop().await;
-        // Readers go first: the last connection that is closed, the writing one, empties the
-        // write-ahead log.
+        // Close readers first, so that the writer closes last and empties the write-ahead log.
         drop(state);
         shared.close_idle();
         let closed = flusher.stop().await.map(|file| file.close());
@@ -158,7 +155,7 @@ impl ApplyWorker {
         drop(alive);
     }
 
-    /// Runs `work` unless something failed before; remembers its failure.
+    /// Runs `work` unless the replica has already failed, and records any failure.
     fn guarded(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         if let Some(failed) = self.shared.failed() {
             return Err(io::Error::other(failed));
@@ -170,33 +167,33 @@ impl ApplyWorker {
         result
     }
 
-    /// Starts a flush if the memtables are full or a request waits for one, and none runs.
+    /// Starts a flush if none is running and the memtables are full or a request needs one.
     fn flush_if_due(&mut self) {
         let is_due = self.is_full() || !self.next_flush_waiters.is_empty();
         if self.flusher.is_running() {
             return;
         }
         if !is_due {
-            return self.tidy_if_asked();
+            return self.vacuum_if_asked();
         }
         if let Some(failed) = self.shared.failed() {
             answer(&mut self.next_flush_waiters, &Err(io::Error::other(failed)));
-            return self.tidy_if_asked();
+            return self.vacuum_if_asked();
         }
         if !self.is_ahead() {
             answer(&mut self.next_flush_waiters, &Ok(()));
-            return self.tidy_if_asked();
+            return self.vacuum_if_asked();
         }
         self.flush_waiters.append(&mut self.next_flush_waiters);
         self.flusher.flush(self.state.flush());
     }
 
-    /// Starts to give room back if a request asks for that, and no snapshot is copied from the file.
-    fn tidy_if_asked(&mut self) {
-        let Some(done) = self.tidy_waiter.take() else { return };
+    /// Starts a requested vacuum, unless a snapshot is being copied from the file.
+    fn vacuum_if_asked(&mut self) {
+        let Some(done) = self.vacuum_waiter.take() else { return };
         self.copying = self.shared.copying.clone().try_lock_owned().ok();
         if self.copying.is_some() && self.shared.failed().is_none() {
-            self.flusher.tidy(lock(&self.shared.live).file.clone());
+            self.flusher.vacuum(lock(&self.shared.live).file.clone());
             self.flush_waiters.push(done);
         } else {
             self.copying = None;
@@ -204,16 +201,17 @@ impl ApplyWorker {
         }
     }
 
-    /// Hurries the work on the file if the next memtable, which had `before` bytes, might be full before that work ends.
-    fn hurry_if_behind(&self, before: usize) {
+    /// Boosts background file work if the next memtable, previously `before` bytes, might fill up
+    /// before that work finishes.
+    fn boost_if_behind(&self, before: usize) {
         let (unwritten, part) =
-            (self.state.unwritten_bytes(), self.memtable_bytes_max / HURRY_PART);
+            (self.state.unwritten_bytes(), self.memtable_bytes_max / BOOST_PART);
         if !self.flusher.is_running() || unwritten < part {
             return;
         }
-        // A full memtable makes apply wait for a flush, and throws a copy away.
+        // A full memtable stalls apply until a flush and aborts any copy in progress.
         if self.copying.is_some() || unwritten >= self.memtable_bytes_max - part {
-            hurry_for(BACKLOG_HURRY);
+            boost_for(BACKLOG_BOOST);
         } else {
             note_backlog(unwritten.saturating_sub(before));
         }
@@ -223,21 +221,21 @@ impl ApplyWorker {
         self.state.unwritten_bytes() >= self.memtable_bytes_max
     }
 
-    /// Returns true if an applied entry is not in the file.
+    /// Returns true if there are unflushed applied entries.
     fn is_ahead(&self) -> bool {
         self.state.applied() != lock(&self.shared.live).flushed()
     }
 
-    /// Waits for the end of the flush that runs. Other work on the file gives way.
+    /// Waits for the current flush to finish, preempting other work on the file.
     async fn flush_ends(&mut self) {
-        let _hurry = Hurry::begin();
+        let _boost = Boost::begin();
         self.flusher.interrupt();
         let flushed = self.flusher.finished().await;
         self.flushed(flushed);
         self.flush_if_due();
     }
 
-    /// Takes the result of a flush, or of other work on the file.
+    /// Handles the result of a flush or other file operation.
     fn flushed(&mut self, ended: io::Result<FileResult>) {
         let result = ended.and_then(|ended| match ended {
             FileResult::Flushed(reached) => {
@@ -245,7 +243,7 @@ impl ApplyWorker {
                 lock(&self.shared.flush_times).count(self.flusher.elapsed().as_micros() as u64);
                 Ok(())
             }
-            FileResult::Tidied => Ok(()),
+            FileResult::Vacuumed => Ok(()),
             FileResult::Moved { file, old } => Ok(self.go_over_to(file, old)?),
         });
         if self.flusher.is_running() {
@@ -261,7 +259,7 @@ impl ApplyWorker {
     }
 }
 
-/// Tells all waiters the result.
+/// Sends the result to all waiters.
 fn answer(waiters: &mut Vec<CompletionSender>, result: &io::Result<()>) {
     for done in waiters.drain(..) {
         let result = match result {

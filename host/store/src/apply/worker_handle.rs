@@ -1,7 +1,7 @@
-//! The way to the apply worker of a shard.
+//! The handle to a shard's apply worker.
 //!
-//! Promises that the drop of the last handle ends the worker, and waits for its end in production. A
-//! snapshot that waits for its confirmation holds no handle.
+//! Guarantees that dropping the last handle stops the worker and, in production, joins it. A
+//! snapshot awaiting confirmation does not hold a handle.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::sync::lock;
 
 /// A handle to a running apply worker.
 pub struct WorkerHandle {
-    // In this order they are dropped: without senders the worker ends, then it is waited for.
+    // Drop order matters: dropping the senders stops the worker, which is then joined.
     requests: mpsc::Sender<ApplyRequest>,
     _worker: Worker,
     pub shared: Arc<Shared>,
@@ -22,19 +22,19 @@ pub struct WorkerHandle {
 
 impl Drop for WorkerHandle {
     fn drop(&mut self) {
-        // A snapshot that still waits finds the worker gone.
+        // Wake any waiting snapshot so that it sees that the worker has stopped.
         self.shared.confirmation.confirm(u64::MAX);
     }
 }
 
 impl WorkerHandle {
-    /// Makes the handle of `worker`, which receives `requests`.
+    /// Creates a handle to `worker`, which receives `requests`.
     pub fn new(requests: mpsc::Sender<ApplyRequest>, worker: Worker, shared: Arc<Shared>) -> Self {
         Self { requests, _worker: worker, shared }
     }
 
-    /// Sends a request and waits until it is done. A worker that is gone has panicked: a bug of Aspen,
-    /// remembered like any other failure.
+    /// Sends a request and waits for completion. If the worker has exited, it panicked due to a
+    /// bug, which is recorded like any other failure.
     pub async fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> ApplyRequest,

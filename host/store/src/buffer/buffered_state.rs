@@ -1,11 +1,11 @@
-//! A shard's state as `apply` changes it: writes go to memory, reads come from memory or the file.
+//! The state that `apply` modifies. Writes go to memory; reads check memory, then the file.
 //!
-//! Promises that a batch of entries becomes visible all at once, and that nothing here writes to a
-//! disk. The Raft log is the durability: entries that no flush ([`BufferedState::flush`]) has written
-//! to the file are applied again after a crash.
+//! Guarantees that a batch becomes visible atomically and that this module never writes to disk.
+//! Durability comes from the Raft log: entries that were not flushed ([`BufferedState::flush`]) are
+//! reapplied after a crash.
 //!
-//! After an error the half-done batch is given up with the state itself: memory (header, sessions)
-//! is then ahead of the published state and must not be used, nor flushed.
+//! After an error, both the partial batch and the state must be discarded. The in-memory header and
+//! sessions are then ahead of the published state and must not be used or flushed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -34,18 +34,18 @@ use crate::types::{LogId, StoredMembership};
 /// The state of one shard, open for apply.
 pub struct BufferedState {
     live: Arc<Mutex<LiveState>>,
-    /// Reads the file. In a transaction during a batch that reads it.
+    /// The read connection. Holds a transaction open during any batch that uses it.
     db: Connection,
     is_reading: Cell<bool>,
     batch: Memtable,
-    /// The change sets of the batch: those that fill rows of the file, and the rest.
+    /// The batch's change sets, split into full rows and a remainder.
     changes: ChangeBatches,
     open_changes: ChangeBatch,
     /// The digest after each entry of the batch.
     digests: Vec<(u64, Digest)>,
     /// The memtables under the batch.
     below: Memtables,
-    /// Records that this batch read from the file: a function reads a key, then the commit does.
+    /// Caches this batch's file reads, since a key is read by the function and again at commit.
     read: RefCell<ReadCache>,
     /// Aliases as of this batch.
     names: RefCell<BTreeMap<Name, Arc<Alias>>>,
@@ -87,7 +87,7 @@ impl BufferedState {
         })
     }
 
-    /// Reads from the file in `path` from now on, between two batches: the state has moved there.
+    /// Switches reads to the state's new file at `path`. Call between batches.
     pub fn read_from(&mut self, path: &Path) -> Result<(), StateFileError> {
         assert!(!self.is_reading.get(), "a batch still reads the file");
         self.db = state::open_for_apply(path)?;
@@ -104,8 +104,9 @@ impl BufferedState {
         &self.membership
     }
 
-    /// Returns the bytes of memory of the writes that were applied and not handed to a flush, or those of their
-    /// change sets if these are more. With the sum, the change log would make every page of records be written more often.
+    /// Returns the memory used by writes not yet handed to a flush, or by their change sets,
+    /// whichever is larger. Using the sum would let the change log force more frequent rewrites of
+    /// record pages.
     pub fn unwritten_bytes(&self) -> usize {
         self.unwritten_bytes.max(self.unwritten_change_bytes)
     }
@@ -115,12 +116,12 @@ impl BufferedState {
         self.below = lock(&self.live).memtables();
     }
 
-    /// Counts an outcome of this length, which a session may keep.
+    /// Accounts for the memory of an outcome that a session may retain.
     pub fn count_outcome(&mut self, bytes: usize) {
         self.unwritten_bytes += bytes + RECORD_OVERHEAD_BYTES;
     }
 
-    /// Notes that `log_id` is applied, with the members that the entry set, if any.
+    /// Records that `log_id` is applied, along with any membership change.
     pub fn advance(&mut self, log_id: LogId, membership: Option<StoredMembership>) {
         self.progress.applied = Some(log_id);
         self.digests.push((log_id.index, self.progress.header.digest));
@@ -129,14 +130,14 @@ impl BufferedState {
         }
     }
 
-    /// Ends a batch: its changes become visible.
+    /// Commits a batch, making its changes visible.
     pub fn commit(&mut self) -> Result<(), HostError> {
         self.read.take();
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
             end.map_err(|error| HostError::new("ending a batch", error))?;
         }
-        // The newest memtable is not shared any more, so it takes the batch in without a copy.
+        // Release the newest memtable so that it can absorb the batch without being copied.
         self.below = Memtables::default();
         self.close_changes();
         let (batch, changes) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.changes));
@@ -145,7 +146,7 @@ impl BufferedState {
         Ok(())
     }
 
-    /// Hands out everything that no flush has written yet, between two batches.
+    /// Returns all unflushed data. Call between batches.
     pub fn flush(&mut self) -> Flush {
         assert!(self.batch.is_empty(), "a flush holds whole batches");
         (self.unwritten_bytes, self.unwritten_change_bytes) = (0, 0);
@@ -159,8 +160,8 @@ impl BufferedState {
         }
     }
 
-    /// Returns the file, in a transaction that began after this batch did: it holds the state below the
-    /// memtables.
+    /// Returns the connection in a transaction started after this batch, so that it sees the state
+    /// beneath the memtables.
     fn file(&self) -> Result<&Connection, HostError> {
         if !self.is_reading.replace(true) {
             let begin = self.db.prepare_cached("BEGIN").and_then(|mut begin| begin.execute([]));

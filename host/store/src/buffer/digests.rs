@@ -1,9 +1,8 @@
 //! The latest digests of a shard's chain, for comparison with other replicas.
 //!
-//! Promises bounded memory, and that two digests of one index from two replicas are equal unless
-//! the replicas computed something differently up to it: only digests of applied entries get in, in
-//! order. Begins with the entry that the state reached when it was opened or installed. Leaves out the
-//! comparison (`aspen-node`).
+//! Guarantees bounded memory, and that two replicas' digests at an index match unless they have
+//! diverged, since only applied entries are added, in order. The ring starts at the entry where the
+//! state was opened or installed. Out of scope: the comparison (`aspen-node`).
 
 use std::collections::VecDeque;
 
@@ -19,12 +18,12 @@ pub struct DigestRing {
 }
 
 impl DigestRing {
-    /// Makes a ring with the digest after one entry.
+    /// Creates a ring containing one entry's digest.
     pub fn starting(index: u64, digest: Digest) -> Self {
         Self { first: index, digests: VecDeque::from([digest]) }
     }
 
-    /// Adds the digest after entry `index`. The oldest gives way. A gap empties the ring first.
+    /// Adds the digest for `index`, evicting the oldest if full. A gap clears the ring first.
     pub fn push(&mut self, index: u64, digest: Digest) {
         if index != self.first + self.digests.len() as u64 {
             self.digests.clear();
@@ -45,7 +44,7 @@ impl DigestRing {
         self.digests.get(at).copied()
     }
 
-    /// Returns the first and the last entry whose digests the ring has.
+    /// Returns the first and last indexes in the ring.
     pub fn window(&self) -> Option<(u64, u64)> {
         let last = (self.digests.len() as u64).checked_sub(1)?;
         Some((self.first, self.first + last))
@@ -76,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_digests_begin_anew_after_a_gap() {
+    fn storage_digests_begin_again_after_a_gap() {
         let mut ring = DigestRing::starting(7, digest(7));
         ring.push(8, digest(8));
         assert_eq!(ring.window(), Some((7, 8)));

@@ -1,5 +1,4 @@
-//! The worker that writes to the file of a shard's state, while apply goes on above it: it flushes memtables,
-//! and gives room back.
+//! The worker that flushes memtables and vacuums a shard's state file, concurrently with apply.
 //!
 //! ```text
 //! apply    batch batch batch batch batch batch batch batch
@@ -7,9 +6,9 @@
 //! flusher        one SQLite transaction, and a checkpoint if one is due
 //! ```
 //!
-//! Promises that one piece of work runs at a time and that the file has one writer: the file is handed to
-//! the worker with each piece and comes back with the result. Leaves out when a flush is due, and the
-//! consequences of its failure (`apply/worker.rs`).
+//! Guarantees one task at a time and a single writer: ownership of the file passes to the worker
+//! with each task and returns with the result. Out of scope: flush scheduling and failure handling
+//! (`apply/worker.rs`).
 
 use std::future::pending;
 use std::io;
@@ -20,10 +19,10 @@ use std::time::{Duration, Instant};
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::files::{PacedWork, pace};
+use crate::files::{ThrottledWork, throttle};
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
-use crate::state::{Flush, MovedState, SqliteState, StateFile, tidy};
+use crate::state::{Flush, MovedState, SqliteState, StateFile, vacuum};
 use crate::types::LogId;
 
 /// Work to be done on the file.
@@ -36,9 +35,9 @@ pub struct FileTask {
 
 enum FileWork {
     Flush(Box<Flush>),
-    /// Gives room back; the file is this one.
-    Tidy(StateFile),
-    /// Closes and deletes the file that the state has left.
+    /// Reclaims space in the given file.
+    Vacuum(StateFile),
+    /// Closes and deletes the previous state file.
     Remove(Box<SqliteState>),
 }
 
@@ -47,30 +46,31 @@ type FlushedWrites = (Memtables, Arc<ChangeBatches>);
 
 /// The result of work on the file.
 pub enum FileResult {
-    /// The memtables are in the file, which reaches to this entry.
+    /// The memtables were flushed, up to this entry.
     Flushed(Option<LogId>),
-    /// Room was given back, if there was any.
-    Tidied,
+    /// Any reclaimable space was freed.
+    Vacuumed,
     /// The state is in a new file; the old one is still open.
     Moved { file: StateFile, old: Box<SqliteState> },
 }
 
-/// Apply's side of the work on the file.
+/// The apply worker's handle for background file tasks.
 pub struct Flusher {
-    /// `None` while work is being done, and after a panic in it.
+    /// `None` while a task is running, or after one panics.
     file: Option<SqliteState>,
     running: Option<RunningTask>,
-    /// The begin of the latest work.
+    /// Start time of the latest task.
     begun: Instant,
-    // In this order they are dropped: without senders the worker ends, then it is waited for.
+    // Drop order matters: dropping the senders stops the worker, which is then joined.
     tasks: mpsc::Sender<FileTask>,
     worker: Option<Worker>,
 }
 
 struct RunningTask {
-    /// Ends work that may as well be done later.
+    /// Interrupts work that can be deferred.
     interrupt: Option<InterruptHandle>,
-    /// Does the same for work that has not begun: SQLite forgets an interrupt while no statement runs.
+    /// Interrupts work that has not started. SQLite ignores interrupts when no statement is
+    /// running.
     is_interrupted: Arc<AtomicBool>,
     done: oneshot::Receiver<(SqliteState, io::Result<FileResult>)>,
 }
@@ -83,7 +83,7 @@ impl Flusher {
         Ok(flusher)
     }
 
-    /// Makes a flusher without a worker: the receiver of the tasks runs them.
+    /// Creates a flusher with no worker. The caller runs the tasks from the receiver.
     pub fn unattended(file: SqliteState) -> (Self, mpsc::Receiver<FileTask>) {
         let (tasks, receiver) = mpsc::channel(1);
         (
@@ -92,28 +92,28 @@ impl Flusher {
         )
     }
 
-    /// Returns true if a flush runs, or other work on the file.
+    /// Returns true if a flush or other file task is running.
     pub fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
-    /// Returns the time since the latest work began.
+    /// Returns the time since the latest task started.
     pub fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
-    /// Starts a flush; no work may run.
+    /// Starts a flush. The flusher must be idle.
     pub fn flush(&mut self, flush: Flush) {
         self.begin(FileWork::Flush(Box::new(flush)), None);
     }
 
-    /// Starts to give room back; no work may run. The file is `current`.
-    pub fn tidy(&mut self, current: StateFile) {
+    /// Starts vacuuming `current`. The flusher must be idle.
+    pub fn vacuum(&mut self, current: StateFile) {
         let interrupt = self.file.as_ref().map(SqliteState::interrupt_handle);
-        self.begin(FileWork::Tidy(current), interrupt);
+        self.begin(FileWork::Vacuum(current), interrupt);
     }
 
-    /// Starts to delete the file that the state has left, which takes long if the file is large; no work may run.
+    /// Starts deleting the previous state file, which can be slow. The flusher must be idle.
     pub fn remove(&mut self, old: Box<SqliteState>) {
         self.begin(FileWork::Remove(old), None);
     }
@@ -125,13 +125,13 @@ impl Flusher {
         self.running =
             Some(RunningTask { interrupt, is_interrupted: is_interrupted.clone(), done });
         if let Some(file) = self.file.take() {
-            // It cannot be full, for one task runs at a time. If nobody receives, `done` says so.
+            // One task runs at a time, so the channel is never full. `done` reports a dead worker.
             let _: Result<(), _> =
                 self.tasks.try_send(FileTask { file, work, is_interrupted, done: sender });
         }
     }
 
-    /// Ends work early that is no flush: somebody waits for the file.
+    /// Interrupts any task other than a flush, because the file is needed.
     pub fn interrupt(&self) {
         if let Some(RunningTask { interrupt: Some(interrupt), is_interrupted, .. }) = &self.running
         {
@@ -140,8 +140,7 @@ impl Flusher {
         }
     }
 
-    /// Waits for the end of the work that runs, for ever if none does. Nothing is lost if the caller gives
-    /// up the wait.
+    /// Waits for the running task to finish, or forever if there is none. Cancel safe.
     pub async fn finished(&mut self) -> io::Result<FileResult> {
         let Some(running) = &mut self.running else { return pending().await };
         let ended = (&mut running.done).await;
@@ -151,19 +150,19 @@ impl Flusher {
         result
     }
 
-    /// Returns the bytes of pages in use and of free ones; 0 while work runs.
+    /// Returns the bytes in used and free pages, or 0 while a task is running.
     pub fn page_bytes(&self) -> (u64, u64) {
-        // It is only a figure.
+        // This is only a metric, so ignore errors.
         self.file.as_ref().and_then(|file| file.page_bytes().ok()).unwrap_or_default()
     }
 
-    /// Replaces the file and returns the one before; no work may run.
+    /// Replaces the file and returns the previous one. The flusher must be idle.
     pub fn replace(&mut self, file: SqliteState) -> Option<SqliteState> {
-        assert!(!self.is_running(), "work still goes on in the file");
+        assert!(!self.is_running(), "the file is still in use");
         self.file.replace(file)
     }
 
-    /// Ends the worker and returns the file; no work may run.
+    /// Stops the worker and returns the file. The flusher must be idle.
     pub async fn stop(self) -> Option<SqliteState> {
         let Self { file, tasks, worker, .. } = self;
         drop(tasks);
@@ -175,24 +174,24 @@ impl Flusher {
 }
 
 async fn work(mut tasks: mpsc::Receiver<FileTask>) {
-    // Apply may still read the memtables that were just written. The last owner to drop them frees some
-    // hundred thousand pieces of memory. They stay here until the next flush, so that owner is not apply.
+    // Apply may still be reading the flushed memtables, and their last owner has to free hundreds
+    // of thousands of allocations. Keep them until the next flush to spare apply that cost.
     let mut written = FlushedWrites::default();
     while let Some(task) = tasks.recv().await {
-        let _paced = PacedWork::begin();
-        written.0.free(pace);
+        let _throttled = ThrottledWork::begin();
+        written.0.free(throttle);
         drop(written.1);
         written = task.run();
     }
 }
 
 impl FileTask {
-    /// Does the work, gives the file back, and returns the writes of a flush.
+    /// Runs the task, hands the file back, and returns any flushed writes.
     pub fn run(self) -> FlushedWrites {
         let Self { mut file, work, is_interrupted, done } = self;
         let must_end = is_interrupted.clone();
         file.on_progress(move || {
-            pace();
+            throttle();
             must_end.load(Ordering::Relaxed)
         });
         let (mut file, result, written) = match work {
@@ -201,18 +200,18 @@ impl FileTask {
                 let result = file.write(&flush).map(|()| FileResult::Flushed(reached));
                 (file, result, (flush.memtables, flush.changes))
             }
-            FileWork::Tidy(current) => match tidy(&mut file, &current, &is_interrupted) {
+            FileWork::Vacuum(current) => match vacuum(&mut file, &current, &is_interrupted) {
                 Ok(Some(MovedState { state, file: moved })) => {
                     let result = FileResult::Moved { file: moved, old: Box::new(file) };
                     (state, Ok(result), FlushedWrites::default())
                 }
-                other => (file, other.map(|_| FileResult::Tidied), FlushedWrites::default()),
+                other => (file, other.map(|_| FileResult::Vacuumed), FlushedWrites::default()),
             },
             FileWork::Remove(old) => {
-                (file, old.remove().map(|()| FileResult::Tidied), FlushedWrites::default())
+                (file, old.remove().map(|()| FileResult::Vacuumed), FlushedWrites::default())
             }
         };
-        // Apply uses the file too, and is never interrupted.
+        // Apply also uses the file and must not be interrupted.
         file.on_progress(|| false);
         // Apply may have panicked since.
         let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));

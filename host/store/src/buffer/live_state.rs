@@ -1,4 +1,4 @@
-//! A shard's state at this moment: its file, the memtables over the file, its numbers.
+//! A shard's current state: its file, memtables and header.
 //!
 //! ```text
 //! entries   1 ........ 400 | 401 ........ 700 | 701 ..... 900
@@ -6,12 +6,11 @@
 //!                            flush runs        batches go here
 //! ```
 //!
-//! Promises, as one structure behind one lock, that all parts belong to the same batch: the file reaches
-//! to `flushed` or further, and the memtables hold everything after `flushed`, up to the applied
-//! entry in `status`. The file may reach further when a flush has just committed. That is harmless,
-//! because the immutable memtables still hold the same writes. Memtables do not change while a reader uses
-//! them, so readers hold no lock. After a crash Raft applies again the entries after the file's last
-//! applied one: some ten thousand entries, about a second.
+//! A single lock guarantees that all parts reflect the same batch. The file covers at least
+//! `flushed`, and the memtables cover everything from there to the applied entry in `status`. The
+//! file may be further ahead just after a flush commits, which is harmless because the immutable
+//! memtables hold the same writes. Memtables do not change while in use, so readers hold no lock.
+//! After a crash, Raft reapplies the unflushed entries: tens of thousands, in about a second.
 
 use std::sync::Arc;
 
@@ -28,7 +27,7 @@ use crate::types::LogId;
 pub struct LiveState {
     pub file: StateFile,
     pub status: Status,
-    /// Bytes of the pages in use and of the free pages of the file, as of the last flush.
+    /// Bytes in the file's used and free pages, as of the last flush.
     pub page_bytes: (u64, u64),
     /// The digests after the latest entries.
     pub digests: DigestRing,
@@ -40,16 +39,16 @@ pub struct LiveState {
     flushed: Option<LogId>,
 }
 
-/// The condition of a replica's state.
+/// The status of a replica's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The numbers as of the last applied batch.
+    /// The header as of the last applied batch.
     pub header: Header,
     /// The last applied entry.
     pub applied: Option<LogId>,
     /// The last entry in the current snapshot.
     pub snapshot: Option<LogId>,
-    /// Entry time at which the next lease ends or schedule is due.
+    /// Entry time of the next lease expiry or scheduled run.
     pub next_due: Option<Timestamp>,
     /// The extent of the change log.
     pub change_log: ChangeLogStatus,
@@ -58,7 +57,7 @@ pub struct Status {
 }
 
 impl LiveState {
-    /// Makes the state that `file` holds, as it was opened.
+    /// Creates the live state for a newly opened `file`.
     pub fn new(file: StateFile, state: &SqliteState, snapshot: Option<LogId>) -> Self {
         let (Progress { header, applied }, next_due) = (state.progress(), state.next_due());
         let change_log = state.change_log();
@@ -67,13 +66,13 @@ impl LiveState {
         let digests = applied.map(start).unwrap_or_default();
         let (changes, memtables, immutable) =
             (ChangeTail::new(header.clock), Memtables::default(), 0);
-        // It is only a figure.
+        // This is only a metric, so ignore errors.
         let page_bytes = state.page_bytes().unwrap_or_default();
         let flushed = applied;
         Self { file, status, page_bytes, digests, changes, memtables, immutable, flushed }
     }
 
-    /// Returns the last entry that is surely in the file.
+    /// Returns the last entry known to be flushed.
     pub fn flushed(&self) -> Option<LogId> {
         self.flushed
     }
@@ -101,14 +100,14 @@ impl LiveState {
         self.status.change_log = resident.change_log.status();
     }
 
-    /// Makes all memtables immutable and returns them, with the change sets, for a flush to write them to the file.
+    /// Freezes all memtables and returns them with their change sets for flushing.
     pub fn begin_flush(&mut self) -> (Memtables, Arc<ChangeBatches>) {
         assert_eq!(self.immutable, 0, "one flush at a time");
         self.immutable = self.memtables.count();
         (self.memtables.clone(), self.changes.begin_flush(self.status.header.clock))
     }
 
-    /// Drops the immutable memtables: they are in the file, which reaches to `reached`.
+    /// Drops the immutable memtables once they are flushed up to `reached`.
     pub fn end_flush(&mut self, reached: Option<LogId>) {
         self.memtables.drop_oldest(self.immutable);
         self.changes.end_flush();

@@ -1,8 +1,8 @@
 //! Reading a shard's state through the memtables and the file below them.
 //!
-//! Promises the answers of an [`aspen_core::state::Model`] with all these writes: of each key the record of the
-//! newest memtable that has one, else the file's record. The file may hold some of the memtables'
-//! writes already, but none that are newer; the caller ensures this (`buffered_state.rs`,
+//! Guarantees the same results as an [`aspen_core::state::Model`] with these writes. Each key is
+//! read from the newest memtable that has it, or else from the file. The caller ensures that the
+//! file contains nothing newer than the memtables, although they may overlap (`buffered_state.rs`,
 //! `replica/read_transaction.rs`).
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::state::SqliteView;
 
 /// A view through memtables.
 pub struct OverlayView<'a> {
-    /// Writes of a batch that is not committed yet: on top.
+    /// The uncommitted batch, which takes precedence over the memtables.
     pub batch: Option<&'a Memtable>,
     pub memtables: &'a Memtables,
     /// A connection in a transaction.
@@ -32,8 +32,7 @@ impl<'a> OverlayView<'a> {
     }
 }
 
-/// Returns the record of `key` in the newest memtable that has the key; the inner `None` is a deleted
-/// key.
+/// Returns the newest memtable record for `key`. An inner `None` means the key was deleted.
 pub fn find<'a>(
     mut newest_first: impl Iterator<Item = &'a Memtable>,
     key: &Key,
@@ -56,7 +55,7 @@ impl View for OverlayView<'_> {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
         let mut above = MergeIterator::new(self.newest_first(), range, reverse).peekable();
-        let mut goes_on = true;
+        let mut continues = true;
         SqliteView(self.db).scan(range, reverse, &mut |key, record| {
             let is_due = |above: &Key| match reverse {
                 false => above.as_bytes() <= key,
@@ -64,19 +63,19 @@ impl View for OverlayView<'_> {
             };
             while let Some((due, newer)) = above.next_if(|(above, _)| is_due(above)) {
                 if let Some(newer) = newer {
-                    goes_on = visit(due.as_bytes(), newer.clone());
+                    continues = visit(due.as_bytes(), newer.clone());
                 }
-                // The file's record of this key is an older one.
-                if !goes_on || due.as_bytes() == key {
-                    return goes_on;
+                // The file's record for this key is outdated.
+                if !continues || due.as_bytes() == key {
+                    return continues;
                 }
             }
-            goes_on = visit(key, record);
-            goes_on
+            continues = visit(key, record);
+            continues
         })?;
         let mut rest = above.filter_map(|(key, record)| Some((key, record.as_ref()?)));
-        while goes_on && let Some((key, record)) = rest.next() {
-            goes_on = visit(key.as_bytes(), record.clone());
+        while continues && let Some((key, record)) = rest.next() {
+            continues = visit(key.as_bytes(), record.clone());
         }
         Ok(())
     }

@@ -1,15 +1,15 @@
-//! Syncing a large file while SQLite still writes it.
+//! Syncs a large file while SQLite is still writing it.
 //!
-//! Promises that the file goes to the disk in small pieces, so that the sync of another file never waits
-//! for the whole of it. Leaves out the last piece: a [`sync`](super::sync) after the work writes it.
+//! Guarantees that the file is written out incrementally, so that syncing another file never waits
+//! for all of it. Out of scope: the last increment, which needs a final [`sync`](super::sync).
 
 use std::path::Path;
 
 use crate::error::StoreError;
 
-/// Does `work`, which writes the large file `path`, and syncs the file again and again in the background.
-/// A failed sync is an error, because the kernel reports it once. The end of the file needs one more
-/// [`sync`](super::sync).
+/// Runs `work`, which writes the large file `path`, while periodically syncing the file in the
+/// background. Sync errors are propagated because the kernel reports them only once. The caller
+/// must do a final [`sync`](super::sync).
 #[cfg(not(madsim))]
 pub fn with_background_sync<T>(path: &Path, work: impl FnOnce() -> T) -> Result<T, StoreError> {
     use std::fs::File;
@@ -46,7 +46,7 @@ pub fn with_background_sync<T>(path: &Path, work: impl FnOnce() -> T) -> Result<
     Ok(done)
 }
 
-/// Does `work`: the simulation has no threads, and its files are small.
+/// Runs `work` directly, since the simulator has no threads and its files are small.
 #[cfg(madsim)]
 pub fn with_background_sync<T>(_path: &Path, work: impl FnOnce() -> T) -> Result<T, StoreError> {
     Ok(work())

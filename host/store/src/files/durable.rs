@@ -1,7 +1,7 @@
-//! Changes of files and folders that survive a power cut.
+//! File and directory operations that survive a power failure.
 //!
-//! Promises that a change is on disk, with the name of the file in its folder, when a function of this
-//! file that syncs has returned. [`remove`] alone does not sync.
+//! Guarantees that a change, including its directory entry, is durable when a syncing function
+//! returns. [`remove`] does not sync.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,28 +21,28 @@ pub fn sync(path: &Path) -> Result<(), StoreError> {
     synced.context(FileSnafu { what: "syncing", path })
 }
 
-/// Does as [`sync`]; a file that does not exist has nothing to write.
+/// Like [`sync`], but ignores a missing file.
 pub fn sync_if_present(path: &Path) -> Result<(), StoreError> {
     if path.exists() { sync(path) } else { Ok(()) }
 }
 
-/// Gives a synced file its final name, durably.
+/// Durably renames a synced file to its final name.
 pub fn publish(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).context(FileSnafu { what: "renaming", path: from })?;
     #[cfg(madsim)]
     super::sim_files::renamed(from, to);
-    sync_folder(to)
+    sync_directory(to)
 }
 
-/// Makes the names in the folder of `path` durable.
-pub fn sync_folder(path: &Path) -> Result<(), StoreError> {
-    sync(folder_of(path))
+/// Syncs the parent directory of `path`.
+pub fn sync_directory(path: &Path) -> Result<(), StoreError> {
+    sync(directory_of(path))
 }
 
-/// Returns the folder that has `path`; `.` for a name alone.
-pub fn folder_of(path: &Path) -> &Path {
+/// Returns the parent directory of `path`, or `.` for a bare file name.
+pub fn directory_of(path: &Path) -> &Path {
     match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
+        Some(directory) if !directory.as_os_str().is_empty() => directory,
         _ => Path::new("."),
     }
 }
@@ -59,8 +59,9 @@ pub fn remove(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Deletes a folder and its content, durably; the room of large files comes back in the background. The folder need not exist.
-pub fn remove_folder(path: &Path) -> Result<(), StoreError> {
+/// Durably deletes a directory tree if it exists. Space used by large files is reclaimed in the
+/// background.
+pub fn remove_directory(path: &Path) -> Result<(), StoreError> {
     if !path.exists() {
         return Ok(());
     }
@@ -69,28 +70,28 @@ pub fn remove_folder(path: &Path) -> Result<(), StoreError> {
     files.iter().for_each(|file| super::sim_files::removed(file));
     shrink_after(&files, || {
         fs::remove_dir_all(path).context(FileSnafu { what: "deleting", path })?;
-        sync_folder(path)
+        sync_directory(path)
     })
 }
 
-/// Returns the files in a folder and below it; follows no link.
-fn walk(folder: &Path) -> Vec<PathBuf> {
+/// Lists files recursively, without following symlinks.
+fn walk(directory: &Path) -> Vec<PathBuf> {
     let files = |entry: fs::DirEntry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => walk(&entry.path()),
         _ => vec![entry.path()],
     };
-    fs::read_dir(folder).into_iter().flatten().flatten().flat_map(files).collect()
+    fs::read_dir(directory).into_iter().flatten().flatten().flat_map(files).collect()
 }
 
-/// Deletes a SQLite database and its side files. The write-ahead log goes first: left alone, it would
-/// be taken for the log of the next database of this name.
+/// Deletes a SQLite database and its auxiliary files. The write-ahead log is deleted first, so that
+/// a later database with the same name cannot pick it up.
 pub fn remove_database(path: &Path) -> Result<(), StoreError> {
     remove(&with_suffix(path, "-wal"))?;
     remove(&with_suffix(path, "-shm"))?;
     remove(path)
 }
 
-/// Does as [`remove_database`]; the room comes back in the background.
+/// Like [`remove_database`], but reclaims the space in the background.
 pub fn remove_large_database(path: &Path) -> Result<(), StoreError> {
     shrink_after(&[&with_suffix(path, "-wal"), path], || remove_database(path))
 }

@@ -1,4 +1,4 @@
-//! The names of files: those in a folder, and those that SQLite gives to its side files.
+//! Helpers for directory listings and SQLite auxiliary file names.
 
 use std::fs;
 use std::io;
@@ -8,14 +8,14 @@ use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
 
-/// Returns `path` with `suffix` added to its name: so SQLite names its side files.
+/// Appends `suffix` to the file name, as SQLite does for its auxiliary files.
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)
 }
 
-/// Returns the names of the files in folder `dir`, sorted.
+/// Returns the names of the files in directory `dir`, sorted.
 pub fn names(dir: &Path) -> Result<Vec<String>, StoreError> {
     let read = || -> io::Result<Vec<String>> {
         let mut names = vec![];

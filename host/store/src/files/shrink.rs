@@ -1,38 +1,38 @@
-//! Giving the room of a large file back, piece by piece.
+//! Reclaims a large file's space incrementally.
 //!
-//! Deleting a file frees all its pages and blocks at once, and a sync of another file waits meanwhile: 10 to 15 ms for 128 MiB
-//! on ext4. So the file is held open while it is deleted, and is shortened then. Promises that a [`DoomedFile`] stays whole
-//! while it has a name, or anybody has it open; [`shorten`] itself checks nothing.
-//! Other systems than Linux free a deleted file at once.
+//! Deleting a file frees all its pages and blocks at once, which stalls syncs of other files (10 to
+//! 15 ms for 128 MiB on ext4). Instead, the file is held open, unlinked, and then truncated in
+//! steps. Guarantees that a [`DoomedFile`] remains intact while it is linked or open elsewhere;
+//! [`shorten`] does not check this. On systems other than Linux, the file is freed in one step.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::pace::{PacedWork, is_hurried, pace};
+use super::throttle::{ThrottledWork, is_boosted, throttle};
 use crate::limits::SHRINK_BYTES;
 
-/// A file that is about to be deleted or replaced. Its room comes back when this is dropped, at the latest.
+/// A file about to be deleted or replaced. Any remaining space is reclaimed on drop.
 pub struct DoomedFile(Option<File>);
 
 impl DoomedFile {
-    /// Holds the file in `path`, if it can be opened.
+    /// Holds the file at `path` open, if possible.
     pub fn hold(path: &Path) -> Self {
         Self(File::options().write(true).open(path).ok())
     }
 
-    /// Shortens the file if it is deleted by now, with rests, until somebody hurries.
+    /// Truncates the file in throttled steps if it has been unlinked. Stops early on a boost.
     pub fn shrink(self) {
         let is_unused = |file: &File| {
             file.metadata().is_ok_and(|found| found.nlink() == 0) && is_only_opener(file)
         };
-        // After an error the close frees the rest.
+        // On error, closing the file frees the remainder.
         let _ = self.0.filter(is_unused).map(|file| shorten(&file));
     }
 }
 
-/// Calls `delete`, which deletes these files. Then a thread of its own shrinks the large ones.
+/// Calls `delete` to unlink these files, then shrinks the large ones on a separate thread.
 pub fn shrink_after<E>(
     files: &[impl AsRef<Path>],
     delete: impl FnOnce() -> Result<(), E>,
@@ -43,38 +43,39 @@ pub fn shrink_after<E>(
     delete()?;
     if !cfg!(madsim) && !doomed.is_empty() {
         let thread = std::thread::Builder::new().name("aspen-shrink".into());
-        // Without the thread the room comes back at once.
+        // If the thread cannot start, the space is freed immediately.
         let _ = thread.spawn(|| doomed.into_iter().for_each(DoomedFile::shrink));
     }
     Ok(())
 }
 
-/// Cuts piece after piece off the end of a file, with rests, until one piece is left or somebody hurries.
+/// Truncates a file in throttled steps until one chunk remains or a boost begins.
 pub fn shorten(file: &File) -> io::Result<()> {
-    let (mut bytes, _paced) = (file.metadata()?.len(), PacedWork::begin());
+    let (mut bytes, _throttled) = (file.metadata()?.len(), ThrottledWork::begin());
     while bytes > SHRINK_BYTES {
         bytes -= SHRINK_BYTES;
         file.set_len(bytes)?;
-        if is_hurried() {
+        if is_boosted() {
             break;
         }
-        pace();
+        throttle();
     }
     Ok(())
 }
 
-/// Returns true if no other descriptor of any process has the file open: only then Linux grants a write lease (fcntl(2)).
+/// Returns true if the file is not open elsewhere in any process. Linux grants a write lease only
+/// in that case (fcntl(2)).
 #[cfg(all(target_os = "linux", not(madsim)))]
 fn is_only_opener(file: &File) -> bool {
     use std::os::fd::AsRawFd;
 
-    /// Of `asm-generic/fcntl.h`; the crate libc has it for few targets.
+    /// From `asm-generic/fcntl.h`. The libc crate defines it for only a few targets.
     const F_SETSIG: libc::c_int = 10;
-    // SAFETY: the calls take numbers alone, and `file` keeps the descriptor open.
+    // SAFETY: the calls take only integers, and `file` keeps the descriptor open.
     let control = |command, number: libc::c_int| unsafe {
         libc::fcntl(file.as_raw_fd(), command, number) == 0
     };
-    // An open during the lease sends a signal. The usual one ends a process; this one is ignored.
+    // Opening a leased file raises a signal. The default one is fatal, but this one is ignored.
     control(F_SETSIG, libc::SIGURG)
         && control(libc::F_SETLEASE, libc::F_WRLCK)
         && control(libc::F_SETLEASE, libc::F_UNLCK)
@@ -94,7 +95,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         File::create(&path).unwrap().set_len(3 * SHRINK_BYTES).unwrap();
-        // A copy of the descriptor is no other opener.
+        // A duplicated descriptor does not count as another open.
         let file = DoomedFile::hold(&path).0.unwrap();
         let shrinks = || {
             DoomedFile(file.try_clone().ok()).shrink();

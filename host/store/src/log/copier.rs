@@ -1,17 +1,18 @@
 //! Copying the log to a smaller file, in the background.
 //!
-//! redb gives back the room at the end of its file, and one old page there keeps all before it. So a file
-//! that is mostly empty is copied, while the writer goes on, and the copy takes its place:
+//! redb only releases space at the end of its file, so one live page there prevents it from
+//! shrinking. A mostly empty file is therefore copied while the writer continues, and then
+//! replaced:
 //!
 //! ```text
-//! writer    ... commit | commit | commit | commit | the last changes, rename | commit ...
+//! writer    ... commit | commit | commit | commit | final pass, rename | commit ...
 //! copier             \ everything / \ changes /
-//! log.redb           old ............................................ | log.redb.new of before
+//! log.redb           old ............................................. | formerly log.redb.new
 //! ```
 //!
-//! Promises that the copier only reads the log; that a copy which is not complete is never used; and
-//! that a commit waits for at most [`LOG_COPY_REST_MAX`] bytes of copying. Leaves out the exchange of the
-//! files (`exchange.rs`).
+//! Guarantees that the copier only reads the log, that an incomplete copy is never used, and that a
+//! commit waits for at most [`LOG_COPY_REST_MAX`] bytes of copying. Out of scope: swapping the
+//! files (`compaction.rs`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,33 +24,33 @@ use aspen_core::ids::ShardId;
 use redb::{Database, Durability, ReadTransaction, ReadableTable, WriteTransaction};
 use tokio::sync::mpsc;
 
-use super::folder::LogFolder;
+use super::directory::LogDirectory;
 use super::frame::has_pieces;
 use super::request::LogRequest;
 use super::tables::{BOUNDS, ENTRIES, META, PIECES};
-use crate::files::{DoomedFile, Hurry, PacedWork, is_hurried, pace};
+use crate::files::{Boost, DoomedFile, ThrottledWork, is_boosted, throttle};
 use crate::limits::{
-    LOG_COPY_BYTES, LOG_COPY_HURRIED_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES,
+    LOG_COPY_BOOST_BYTES, LOG_COPY_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES,
 };
 use crate::runtime::{Worker, spawn_worker};
 
-/// The first index of each shard that a copy does not have as the log has it.
+/// For each shard, the first index at which the copy differs from the log.
 pub type Changes = BTreeMap<ShardId, u64>;
 
 /// Work for the copier.
 pub enum CopyTask {
-    /// Copies these changes as of `view` to the copy, which is made if none exists yet.
+    /// Copies these changes as of `view`, creating the copy if needed.
     Copy { view: ReadTransaction, changes: Changes, copy: Option<Database> },
-    /// Closes a file that a copy has replaced, which takes long if the file was large.
+    /// Closes a replaced file, which is slow if the file is large.
     Close(Arc<Database>, Option<DoomedFile>),
 }
 
-/// Time between two looks whether somebody still reads a file that is to be closed.
+/// Polling interval while waiting for readers to release a file.
 const CLOSE_WAIT: Duration = Duration::from_millis(1);
 
-/// The way to the copier.
+/// A handle to the copier.
 pub struct Copier {
-    // In this order they are dropped: without tasks the worker ends, then it is waited for.
+    // Drop order matters: dropping the sender stops the worker, which is then joined.
     tasks: mpsc::UnboundedSender<CopyTask>,
     stops: StopOnDrop,
     worker: Worker,
@@ -64,9 +65,9 @@ impl Drop for StopOnDrop {
 }
 
 impl Copier {
-    /// Starts a copier for the log in `folder`; it tells the log's writer of each copy.
+    /// Starts a copier for the log in `directory`, which sends each copy to the log writer.
     pub fn start(
-        folder: Arc<dyn LogFolder>,
+        directory: Arc<dyn LogDirectory>,
         writer: mpsc::WeakSender<LogRequest>,
     ) -> io::Result<Copier> {
         let (tasks, mut received) = mpsc::unbounded_channel();
@@ -76,10 +77,11 @@ impl Copier {
             while let Some(task) = received.recv().await {
                 let copied = match task {
                     CopyTask::Copy { view, changes, copy } => {
-                        copy_to_new(&*folder, &view, &changes, copy, &is_stopped)
+                        copy_to_new(&*directory, &view, &changes, copy, &is_stopped)
                     }
                     CopyTask::Close(old, file) => {
-                        // A read that began before is on another thread, and short; it need not close the file.
+                        // Wait for brief in-flight reads on other threads, so they never close the
+                        // file.
                         while Arc::strong_count(&old) > 1 {
                             std::thread::sleep(CLOSE_WAIT);
                         }
@@ -89,7 +91,7 @@ impl Copier {
                     }
                 };
                 let Some(writer) = writer.upgrade() else { return };
-                // The writer may have ended since.
+                // The writer may have already stopped.
                 let _ = writer.send(LogRequest::Copied { copied }).await;
             }
         };
@@ -97,10 +99,10 @@ impl Copier {
         Ok(Copier { tasks, stops: StopOnDrop(stops), worker })
     }
 
-    /// Ends the copier, in the middle of a copy too. A worker must not wait for another by dropping it.
+    /// Stops the copier, even mid-copy. Dropping it instead would block the calling worker.
     pub async fn end(self) {
         let Self { tasks, stops, worker } = self;
-        let _hurry = Hurry::begin();
+        let _boost = Boost::begin();
         drop((tasks, stops));
         worker.join().await;
     }
@@ -108,17 +110,17 @@ impl Copier {
     /// Gives the copier a task.
     pub fn send(&self, task: CopyTask) {
         debug_assert!(!self.stops.0.load(Ordering::Relaxed), "a copier stops when it is dropped");
-        // It receives until this sender is dropped, unless it panicked: then no copy comes.
+        // Sending fails only if the copier panicked, in which case no copy is produced.
         let _ = self.tasks.send(task);
     }
 }
 
-/// A pass over the changes of the log.
+/// One pass of copying log changes.
 #[derive(Clone, Copy)]
 pub enum Pass<'a> {
-    /// The log goes on meanwhile; the pass ends early when this is true.
+    /// Runs concurrently with log writes, and stops early if the flag is set.
     Background(&'a AtomicBool),
-    /// The log waits.
+    /// The final pass, which blocks log writes.
     Last,
 }
 
@@ -139,7 +141,7 @@ impl Pass<'_> {
 }
 
 fn copy_to_new(
-    folder: &dyn LogFolder,
+    directory: &dyn LogDirectory,
     view: &ReadTransaction,
     changes: &Changes,
     copy: Option<Database>,
@@ -147,18 +149,18 @@ fn copy_to_new(
 ) -> Result<Database, redb::Error> {
     let copy = match copy {
         Some(copy) => copy,
-        None => folder.make_copy(Database::builder().set_cache_size(LOG_PAGE_CACHE_BYTES))?,
+        None => directory.make_copy(Database::builder().set_cache_size(LOG_PAGE_CACHE_BYTES))?,
     };
-    let _paced = PacedWork::begin();
+    let _throttled = ThrottledWork::begin();
     for (shard, from) in changes {
         copy_entries(view, &copy, *shard, *from, Pass::Background(is_stopped))?;
     }
     Ok(copy)
 }
 
-/// Copies the entries of `shard` from index `from` on, in place of those that the copy has. Each
-/// transaction copies about [`LOG_COPY_BYTES`]: the commits of the log's writer wait for no more. Those of
-/// the last pass are on disk after [`copy_bounds`].
+/// Copies the entries of `shard` starting at `from`, replacing any already in the copy. Each
+/// transaction copies about [`LOG_COPY_BYTES`], which bounds the delay to log commits. Entries from
+/// the final pass are durable after [`copy_bounds`].
 pub fn copy_entries(
     view: &ReadTransaction,
     copy: &Database,
@@ -181,14 +183,14 @@ pub fn copy_entries(
                 new_pieces.retain_in(pieces, |_, _| false)?;
             }
             let mut bytes = 0;
-            let bytes_max = if is_hurried() { LOG_COPY_HURRIED_BYTES } else { LOG_COPY_BYTES };
+            let bytes_max = if is_boosted() { LOG_COPY_BOOST_BYTES } else { LOG_COPY_BYTES };
             while bytes < bytes_max
                 && let Some((key, row)) = rows.next().transpose()?
             {
                 let (key, row) = (key.value(), row.value());
                 new_entries.insert(key, row)?;
                 bytes += row.len();
-                // A search for pieces would read the nearest one for each small entry.
+                // Skip the lookup for small entries, since it would read the nearest piece.
                 if !has_pieces(row) {
                     continue;
                 }
@@ -201,15 +203,15 @@ pub fn copy_entries(
         }
         transaction.commit()?;
         is_first = false;
-        // A rest for each of many shards would make a pass so long that the next has as much to copy.
+        // Pausing after every shard would make a pass so long that it never catches up.
         if rows.peek().is_some() {
-            pace();
+            throttle();
         }
     }
     Ok(())
 }
 
-/// Copies everything but the entries: few bytes for each shard.
+/// Copies everything except the entries, which amounts to a few bytes per shard.
 pub fn copy_bounds(view: &ReadTransaction, copy: &Database) -> Result<(), redb::Error> {
     let transaction = copy.begin_write()?;
     {

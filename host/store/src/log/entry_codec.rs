@@ -1,15 +1,15 @@
-//! The bytes of a log entry, in the log and on the wire.
+//! The encoding of a log entry, on disk and on the wire.
 //!
 //! ```text
-//! | form 1 | kind 1 | term 8 | leader 8 | index 8 | payload ...     integers little-endian
-//!            0 blank    no payload
-//!            1 proposal its bytes as they are
-//!            2 members  as aspen_core::codec::encode writes them
+//! | format 1 | kind 1 | term 8 | leader 8 | index 8 | payload ...     integers little-endian
+//!              0 blank    no payload
+//!              1 proposal raw bytes
+//!              2 members  encoded with aspen_core::codec::encode
 //! ```
 //!
-//! Promises that decoding hostile bytes ends in a typed error and that a proposal's bytes are not
-//! copied when decoded. The golden vectors below pin the form; a failing one means that stored logs
-//! can no longer be read.
+//! Guarantees that malformed input yields a typed error and that proposals are decoded without
+//! copying. The golden vectors below pin the format; if one fails, existing logs are no longer
+//! readable.
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -18,34 +18,36 @@ use snafu::{ResultExt, Snafu, ensure};
 
 use crate::types::{LogId, Proposal, RaftEntry};
 
-const FORM: u8 = 1;
+const FORMAT: u8 = 1;
 const HEAD_BYTES: usize = 26;
 
 const BLANK: u8 = 0;
 const PROPOSAL: u8 = 1;
 const MEMBERS: u8 = 2;
 
-/// The reason why bytes are no log entry.
+/// The reason a log entry could not be decoded.
 #[derive(Debug, Snafu)]
 pub enum EntryError {
-    /// Shorter than the head, or a blank entry with a payload.
+    /// Shorter than the header, or a blank entry with a payload.
     #[snafu(display("log entry of {bytes} bytes has a wrong length"))]
     Length {
-        /// Length of the bytes.
+        /// Length of the input.
         bytes: usize,
     },
-    /// Written by a newer program, or not by Aspen.
-    #[snafu(display("log entry has form {form} and kind {kind}, this program reads form {FORM}"))]
-    Form {
+    /// Written by a newer version, or not by Aspen.
+    #[snafu(display(
+        "log entry has format {format} and kind {kind}, this binary reads format {FORMAT}"
+    ))]
+    Format {
         /// The first byte.
-        form: u8,
+        format: u8,
         /// The second byte.
         kind: u8,
     },
     /// The list of members cannot be read.
     #[snafu(display("log entry with members is malformed"))]
     Members {
-        /// The decoder's reason.
+        /// The decoding error.
         source: aspen_core::codec::CodecError,
     },
 }
@@ -63,18 +65,18 @@ pub fn encode_entry(entry: &RaftEntry, out: &mut Vec<u8>) {
         }
     };
     out.reserve(HEAD_BYTES + payload.len());
-    out.extend_from_slice(&[FORM, kind]);
+    out.extend_from_slice(&[FORMAT, kind]);
     for number in [leader_id.term, leader_id.node_id, index] {
         out.extend_from_slice(&number.to_le_bytes());
     }
     out.extend_from_slice(payload);
 }
 
-/// Reads the bytes of [`encode_entry`]; every byte must be used.
+/// Decodes the output of [`encode_entry`], rejecting trailing bytes.
 pub fn decode_entry(bytes: &Bytes) -> Result<RaftEntry, EntryError> {
     ensure!(bytes.len() >= HEAD_BYTES, LengthSnafu { bytes: bytes.len() });
-    let (form, kind) = (bytes[0], bytes[1]);
-    ensure!(form == FORM && kind <= MEMBERS, FormSnafu { form, kind });
+    let (format, kind) = (bytes[0], bytes[1]);
+    ensure!(format == FORMAT && kind <= MEMBERS, FormatSnafu { format, kind });
     let number = |at: usize| {
         let mut number = [0; 8];
         number.copy_from_slice(&bytes[at..at + 8]);
@@ -115,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_entry_form_is_pinned() {
+    fn storage_entry_format_is_pinned() {
         let check = |payload, kind: u8, body: &[u8]| {
             let entry = entry(payload);
             let mut bytes = vec![];
@@ -142,7 +144,7 @@ mod tests {
             for (at, byte) in [(0, 2), (1, 3)] {
                 let mut other = bytes.clone();
                 other[at] = byte;
-                assert!(matches!(decode_entry(&other.into()), Err(EntryError::Form { .. })));
+                assert!(matches!(decode_entry(&other.into()), Err(EntryError::Format { .. })));
             }
         }
     }

@@ -1,13 +1,13 @@
-//! The bytes of an entry in its rows: a checksum, then the entry as `entry_codec.rs` writes it.
+//! Row framing for log entries: a checksum followed by the encoded entry (`entry_codec.rs`).
 //!
 //! ```text
 //! one row     checksum 8 | entry
-//! several     checksum 8 | 2 | length of the entry 4 | its checksum 8 | its end      the rest is in pieces
+//! several     checksum 8 | 2 | entry length 4 | entry checksum 8 | tail     the rest is in pieces
 //! ```
 //!
-//! Promises that an entry is read as it was written, or refused with a remedy. redb checks its pages only
-//! when it opens a file, and a flipped bit must not become another command. Leaves out the choice of the
-//! rows (`rows.rs`).
+//! Guarantees that an entry is read back intact or rejected with a remedy. redb verifies its pages
+//! only when opening a file, and a flipped bit must not produce a different command. Out of scope:
+//! splitting entries into rows (`rows.rs`).
 
 use std::io;
 
@@ -19,10 +19,10 @@ use crate::types::RaftEntry;
 /// Bytes before the entry in its row.
 pub const FRAME_HEAD_BYTES: usize = 8;
 
-/// The form of a row that has the end of an entry: no form of an entry (`entry_codec.rs`).
-const END_FORM: u8 = 2;
+/// Format byte for a row holding an entry's tail. Not a valid entry format (`entry_codec.rs`).
+const END_FORMAT: u8 = 2;
 
-/// The end of an entry, and what is known of the whole.
+/// The tail of an entry, with metadata about the full entry.
 pub struct EntryEnd<'a> {
     /// Length of the entry.
     pub whole_bytes: usize,
@@ -30,7 +30,7 @@ pub struct EntryEnd<'a> {
     end: &'a [u8],
 }
 
-/// Writes the row of `entry` to `out`, in place of its content, as if the entry had one row.
+/// Overwrites `out` with `entry` framed as a single row.
 pub fn write(entry: &RaftEntry, out: &mut Vec<u8>) {
     out.clear();
     out.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
@@ -39,34 +39,35 @@ pub fn write(entry: &RaftEntry, out: &mut Vec<u8>) {
     out[..FRAME_HEAD_BYTES].copy_from_slice(&checksum);
 }
 
-/// Returns the row of an entry that [`write`] wrote as `whole`, and of which only `end` is not in pieces.
+/// Returns the row for an entry that [`write`] framed as `whole`, when everything but `end` is
+/// stored in pieces.
 pub fn end(whole: &[u8], end: &[u8]) -> Vec<u8> {
     let (checksum, entry) = whole.split_at(FRAME_HEAD_BYTES);
     let length = (entry.len() as u32).to_le_bytes();
-    let row = [&[END_FORM], &length[..], checksum, end].concat();
+    let row = [&[END_FORMAT], &length[..], checksum, end].concat();
     [&sum(&row), &row[..]].concat()
 }
 
-/// Returns the length of the entry whose row this is, as the row says.
+/// Returns the entry length according to its row.
 pub fn entry_bytes(row: &[u8]) -> usize {
     match row.get(FRAME_HEAD_BYTES..).and_then(|bytes| bytes.first_chunk::<5>()) {
-        Some([END_FORM, length @ ..]) => u32::from_le_bytes(*length) as usize,
+        Some([END_FORMAT, length @ ..]) => u32::from_le_bytes(*length) as usize,
         _ => row.len().saturating_sub(FRAME_HEAD_BYTES),
     }
 }
 
-/// Returns true if the row has only the end of its entry.
+/// Returns true if the row holds only the tail of its entry.
 pub fn has_pieces(row: &[u8]) -> bool {
-    row.get(FRAME_HEAD_BYTES) == Some(&END_FORM)
+    row.get(FRAME_HEAD_BYTES) == Some(&END_FORMAT)
 }
 
-/// Reads a row that has a whole entry; its checksum and its place must be right.
+/// Reads a row that holds a complete entry, verifying its checksum and position.
 pub fn read(shard: u16, index: u64, row: &[u8]) -> io::Result<RaftEntry> {
     let bytes = checked(shard, index, row)?;
     decode(shard, index, Bytes::copy_from_slice(bytes))
 }
 
-/// Reads a row that has the end of an entry; `None` if the row has the whole.
+/// Reads a row that holds an entry's tail. Returns `None` if it holds a complete entry.
 pub fn read_end(shard: u16, index: u64, row: &[u8]) -> io::Result<Option<EntryEnd<'_>>> {
     if !has_pieces(row) {
         return Ok(None);
@@ -76,11 +77,11 @@ pub fn read_end(shard: u16, index: u64, row: &[u8]) -> io::Result<Option<EntryEn
         let (checksum, end) = bytes.split_first_chunk()?;
         Some((u32::from_le_bytes(*length), *checksum, end))
     });
-    let (length, checksum, end) = parts.ok_or_else(|| damaged(shard, index, "too short"))?;
+    let (length, checksum, end) = parts.ok_or_else(|| corrupt(shard, index, "too short"))?;
     Ok(Some(EntryEnd { whole_bytes: length as usize, checksum, end }))
 }
 
-/// Makes an entry of its pieces and its end.
+/// Reassembles an entry from its pieces and tail.
 pub fn join(
     shard: u16,
     index: u64,
@@ -90,7 +91,7 @@ pub fn join(
     pieces.extend_from_slice(end.end);
     match pieces.len() == end.whole_bytes && sum(&pieces) == end.checksum {
         true => decode(shard, index, pieces.into()),
-        false => Err(damaged(shard, index, "its pieces are not its own")),
+        false => Err(corrupt(shard, index, "its pieces are not its own")),
     }
 }
 
@@ -98,31 +99,31 @@ fn sum(bytes: &[u8]) -> [u8; 8] {
     seahash::hash(bytes).to_le_bytes()
 }
 
-/// Returns the bytes of a row after its checksum, which must be right.
+/// Verifies a row's checksum and returns the bytes that follow it.
 fn checked(shard: u16, index: u64, row: &[u8]) -> io::Result<&[u8]> {
     let (checksum, bytes) =
-        row.split_first_chunk().ok_or_else(|| damaged(shard, index, "too short"))?;
+        row.split_first_chunk().ok_or_else(|| corrupt(shard, index, "too short"))?;
     match *checksum == sum(bytes) {
         true => Ok(bytes),
-        false => Err(damaged(shard, index, "wrong checksum")),
+        false => Err(corrupt(shard, index, "wrong checksum")),
     }
 }
 
 fn decode(shard: u16, index: u64, bytes: Bytes) -> io::Result<RaftEntry> {
     let entry = decode_entry(&bytes).map_err(|error| match error {
-        // The checksum is right: another version wrote it.
-        EntryError::Form { .. } => io::Error::other(error),
-        error => damaged(shard, index, &error.to_string()),
+        // The checksum is valid, so another version wrote this entry.
+        EntryError::Format { .. } => io::Error::other(error),
+        error => corrupt(shard, index, &error.to_string()),
     })?;
     match entry.log_id.index == index {
         true => Ok(entry),
-        false => Err(damaged(shard, index, "at another's place")),
+        false => Err(corrupt(shard, index, "at another's place")),
     }
 }
 
-fn damaged(shard: u16, index: u64, what: &str) -> io::Error {
+fn corrupt(shard: u16, index: u64, what: &str) -> io::Error {
     io::Error::other(format!(
-        "entry i{index} of s{shard} in the raft log is damaged ({what}): remove this node from the \
-         cluster, delete its data folder and join it anew"
+        "entry i{index} of s{shard} in the raft log is corrupt ({what}): remove this node from the \
+         cluster, delete its data directory and join it again"
     ))
 }

@@ -1,23 +1,25 @@
-//! The journal: a small file that takes the fsync of appends, in front of redb.
+//! The journal: a small file that makes appends durable before they reach redb.
 //!
-//! A commit of redb writes some ten pages, however few entries it has. The journal writes the entries alone, into a file
-//! that has its length already. When the journal is full, one commit takes all its entries, and the next generation of
-//! records begins at the file's start. The design is that of SQLite's write-ahead log ("Database File Format", section 4).
+//! A redb commit writes around ten pages, however few entries it contains. The journal writes only
+//! the entries, to a preallocated file. When it fills up, one commit moves its entries to redb, and
+//! a new generation of records starts at the beginning of the file. The design follows SQLite's
+//! write-ahead log ("Database File Format", section 4).
 //!
 //! ```text
-//! file     | record | record .... | record | records of older generations      each begins at a block
-//! record   | checksum 8 | generation 8 | length of the entries 4 | entry | entry ...      integers little-endian
-//! entry    | shard 2 | length 4 | as `entry_codec.rs` writes it
+//! file     | record | record .... | record | older generations            block-aligned records
+//! record   | checksum 8 | generation 8 | payload length 4 | entry ...     integers little-endian
+//! entry    | shard 2 | length 4 | encoded by `entry_codec.rs`
 //! ```
 //!
-//! Promises that a record is on disk when [`Journal::append`] returns, and that a torn write damages no earlier record: no
-//! two records share a block. Only the last record can be torn, so a damaged record before a whole one is refused. The
-//! checksum is seeded with a salt that each start draws: no value of a client looks like a record. Leaves out which
-//! requests go to the journal (`writer.rs`).
+//! Guarantees that a record is durable when [`Journal::append`] returns, and that a torn write
+//! cannot corrupt earlier records, because records never share a block. Only the last record can be
+//! torn, so a corrupt record followed by a valid one is an error. The checksum is seeded with a
+//! random salt at each startup, so client data cannot be mistaken for a record. Out of scope: which
+//! requests are journaled (`writer.rs`).
 
 use std::io;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::ShardId;
 use bytes::{Buf, Bytes};
 use redb::StorageBackend;
@@ -26,17 +28,18 @@ use super::entry_codec::{decode_entry, encode_entry};
 use crate::limits::{JOURNAL_BLOCK_BYTES, JOURNAL_BYTES};
 use crate::types::RaftEntry;
 
-/// The file of a journal.
+/// The journal's backing file.
 pub type JournalFile = Box<dyn StorageBackend>;
 
 const CHECKSUM_BYTES: usize = 8;
 const HEAD_BYTES: usize = CHECKSUM_BYTES + 8 + 4;
 
-/// The form of the row `identity` while a journal is in use. No message has this form, so a program that knows no journal
-/// refuses the log.
-const MARKED_FORM: u8 = 0x81;
+/// Format byte of the `identity` row while a journal is in use. No message uses this value, so a
+/// binary without journal support rejects the log.
+const MARKED_FORMAT: u8 = 0x81;
 
-/// The records of a journal that redb does not have. Stored in redb, in front of the identity, until the log is closed.
+/// Identifies the journal records not yet in redb. Prefixes the `identity` row in redb until the
+/// log is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalMark {
     salt: u64,
@@ -47,29 +50,29 @@ pub struct JournalMark {
 pub struct Journal {
     file: JournalFile,
     mark: JournalMark,
-    /// Bytes of the records of this generation.
+    /// Total size of this generation's records.
     end: usize,
-    /// Room for a record.
+    /// Scratch buffer for a record.
     record: Vec<u8>,
 }
 
 impl JournalMark {
-    /// Returns the row `identity` with this mark: `0x81 | salt 8 | generation 8 | identity`.
+    /// Returns the `identity` row with this marker: `0x81 | salt 8 | generation 8 | identity`.
     pub fn row(self, identity: &[u8]) -> Vec<u8> {
         let [salt, generation] = [self.salt, self.generation].map(u64::to_le_bytes);
-        [&[MARKED_FORM], &salt[..], &generation, identity].concat()
+        [&[MARKED_FORMAT], &salt[..], &generation, identity].concat()
     }
 
-    /// Returns the mark of the row `identity`, if the row has one, and the identity.
+    /// Splits the `identity` row into its optional marker and the identity.
     pub fn of_row(row: &[u8]) -> (Option<JournalMark>, &[u8]) {
-        let Some(mut rest) = row.strip_prefix(&[MARKED_FORM]) else { return (None, row) };
+        let Some(mut rest) = row.strip_prefix(&[MARKED_FORMAT]) else { return (None, row) };
         match (rest.try_get_u64_le(), rest.try_get_u64_le()) {
             (Ok(salt), Ok(generation)) => (Some(JournalMark { salt, generation }), rest),
             _ => (None, row),
         }
     }
 
-    /// Returns the mark after redb has taken the records of this one.
+    /// Returns the marker to use once this generation's records are in redb.
     pub fn next(self) -> JournalMark {
         JournalMark { generation: self.generation + 1, ..self }
     }
@@ -80,7 +83,8 @@ impl JournalMark {
         seahash::hash_seeded(bytes, self.salt, b, c, d)
     }
 
-    /// Returns the generation and the entries of the record at the start of `bytes`, if a whole record of this salt is there.
+    /// Parses the record at the start of `bytes`. Returns its generation and entries if it is
+    /// complete and matches this salt.
     fn record(self, bytes: &Bytes) -> Option<(u64, Bytes)> {
         let mut rest = bytes.clone();
         let (checksum, generation) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
@@ -91,16 +95,18 @@ impl JournalMark {
 }
 
 impl Journal {
-    /// Makes `file` an empty journal. No record in the file counts any more once redb has [`Self::mark`].
+    /// Initializes `file` as an empty journal. Storing [`Self::mark`] in redb invalidates its old
+    /// records.
     pub fn new(file: JournalFile) -> io::Result<Journal> {
         if file.len()? != JOURNAL_BYTES as u64 {
-            // A write into a hole would change the file's metadata, and its fsync would take a second write.
+            // Preallocate: writing into a hole changes metadata, which costs each fsync an extra
+            // write.
             for at in (0..JOURNAL_BYTES).step_by(JOURNAL_BLOCK_BYTES) {
                 file.write(at as u64, &[0; JOURNAL_BLOCK_BYTES])?;
             }
             file.set_len(JOURNAL_BYTES as u64)?;
         }
-        // Also if the length is right: the start before may have ended before this line.
+        // Sync even if the length is right, since the last startup may have crashed before this.
         file.sync_data()?;
         let mark = JournalMark { salt: rand::random(), generation: 0 };
         Ok(Journal { file, mark, end: 0, record: vec![] })
@@ -110,7 +116,7 @@ impl Journal {
         self.mark
     }
 
-    /// Writes entries in one record, durably. Returns false, and writes nothing, if the file has no room for them.
+    /// Durably writes entries as one record. Returns false without writing if they do not fit.
     pub fn append<'a>(
         &mut self,
         entries: impl Iterator<Item = (ShardId, &'a RaftEntry)>,
@@ -135,27 +141,27 @@ impl Journal {
         record[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
         let checksum = self.mark.checksum(&record[CHECKSUM_BYTES..]);
         record[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
-        // For a part of a block the system might read the block first.
+        // A partial block write could make the kernel read the block first.
         record.resize(blocks, 0);
         self.file.write(self.end as u64, record)?;
-        if !is_planted(Defect::AckBeforeSync) {
+        if !is_injected(Bug::AckBeforeSync) {
             self.file.sync_data()?;
         }
         self.end += blocks;
         Ok(true)
     }
 
-    /// Begins the next generation: redb has the records of this one, and [`JournalMark::next`].
+    /// Starts the next generation, once redb has stored this one and [`JournalMark::next`].
     pub fn restart(&mut self) {
         (self.mark, self.end) = (self.mark.next(), 0);
     }
 }
 
-/// Returns the entries of the records that `mark` names, in the order of their appends. Damage is an error of the kind
+/// Returns the entries in the records identified by `mark`, in append order. Reports corruption as
 /// [`io::ErrorKind::InvalidData`].
 pub fn read(file: &JournalFile, mark: JournalMark) -> io::Result<Vec<(ShardId, RaftEntry)>> {
     if file.len()? != JOURNAL_BYTES as u64 {
-        return Err(damaged(
+        return Err(corrupt(
             "its journal, the file that ends in .journal, is missing or has a wrong length",
         ));
     }
@@ -165,11 +171,11 @@ pub fn read(file: &JournalFile, mark: JournalMark) -> io::Result<Vec<(ShardId, R
     for at in (0..JOURNAL_BYTES).step_by(JOURNAL_BLOCK_BYTES) {
         let Some((generation, record)) = mark.record(&bytes.slice(at..)) else { continue };
         if generation > mark.generation {
-            return Err(damaged("it is older than its journal"));
+            return Err(corrupt("it is older than its journal"));
         }
         if generation == mark.generation {
             if at != end {
-                return Err(damaged("a record of its journal has a wrong checksum"));
+                return Err(corrupt("a record of its journal has a wrong checksum"));
             }
             end += (HEAD_BYTES + record.len()).next_multiple_of(JOURNAL_BLOCK_BYTES);
             read_entries(record, &mut entries)?;
@@ -179,7 +185,7 @@ pub fn read(file: &JournalFile, mark: JournalMark) -> io::Result<Vec<(ShardId, R
 }
 
 fn read_entries(mut record: Bytes, entries: &mut Vec<(ShardId, RaftEntry)>) -> io::Result<()> {
-    let malformed = || damaged("a record of its journal is malformed");
+    let malformed = || corrupt("a record of its journal is malformed");
     while !record.is_empty() {
         let shard = record.try_get_u16_le().map_err(|_| malformed())?;
         let length = record.try_get_u32_le().map_err(|_| malformed())? as usize;
@@ -193,6 +199,6 @@ fn read_entries(mut record: Bytes, entries: &mut Vec<(ShardId, RaftEntry)>) -> i
     Ok(())
 }
 
-fn damaged(what: &str) -> io::Error {
+fn corrupt(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }

@@ -1,8 +1,8 @@
-//! Reading and checking the log's file at a start.
+//! Loads and verifies the log file at startup.
 //!
-//! Promises that a log which opens is whole: redb verifies the checksum of every page, no shard
-//! misses an entry in between, redb has taken the entries of the journal, and deletions that a stop interrupted are finished. Each entry has a
-//! checksum of its own, verified whenever it is read (`frame.rs`).
+//! Guarantees that a successfully opened log is intact: redb has verified every page checksum, no
+//! shard has gaps, the journal has been replayed, and interrupted purges are finished. Each entry
+//! also has its own checksum, verified on every read (`frame.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -29,9 +29,9 @@ use crate::types::{LogId, RaftEntry};
 
 type ReadError = Box<dyn Error + Send + Sync>;
 
-/// Tells damage from a machine that cannot open the file.
+/// Distinguishes corruption from an I/O failure to open the file.
 pub fn open_error(path: &Path, error: DatabaseError) -> StoreError {
-    let damaged = match &error {
+    let corrupt = match &error {
         DatabaseError::Storage(redb::StorageError::Io(error)) => {
             matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
         }
@@ -41,15 +41,15 @@ pub fn open_error(path: &Path, error: DatabaseError) -> StoreError {
     };
     let path = path.to_path_buf();
     if matches!(error, DatabaseError::UpgradeRequired(_)) {
-        return StoreError::LogForm { path, source: error.into() };
+        return StoreError::LogFormat { path, source: error.into() };
     }
-    match damaged {
-        true => StoreError::LogDamaged { path, source: error.into() },
+    match corrupt {
+        true => StoreError::LogCorrupt { path, source: error.into() },
         false => StoreError::LogStorage { what: "opening", path, source: Box::new(error.into()) },
     }
 }
 
-/// Returns the bounds of every shard's log, and an empty journal; writes the identity into a new file.
+/// Returns each shard's log bounds and an empty journal. Writes the identity if the file is new.
 pub fn load(
     db: &Database,
     path: &Path,
@@ -78,7 +78,7 @@ pub fn load(
     Ok((read_shards(db).map_err(|error| unreadable(path, error))?, journal))
 }
 
-/// Stores the entries of the old journal, and the row `identity` with the mark of the new one.
+/// Stores the old journal's entries and updates the `identity` row with the new journal's marker.
 fn take_journal(
     db: &Database,
     entries: &[(ShardId, RaftEntry)],
@@ -93,20 +93,20 @@ fn take_journal(
     Ok(transaction.commit()?)
 }
 
-/// Tells content of another form from damage.
+/// Distinguishes an unsupported format from corruption.
 fn unreadable(path: &Path, source: ReadError) -> StoreError {
     let entry = source.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     let entry = entry.and_then(|error| error.downcast_ref());
-    let is_form = matches!(source.downcast_ref(), Some(CodecError::Form { .. }))
-        || matches!(entry, Some(EntryError::Form { .. }));
+    let is_format = matches!(source.downcast_ref(), Some(CodecError::Format { .. }))
+        || matches!(entry, Some(EntryError::Format { .. }));
     let path = path.to_path_buf();
-    match is_form {
-        true => StoreError::LogForm { path, source },
-        false => StoreError::LogDamaged { path, source },
+    match is_format {
+        true => StoreError::LogFormat { path, source },
+        false => StoreError::LogCorrupt { path, source },
     }
 }
 
-/// Reads the bounds of every shard, and the sizes of its entries, of which none may be missing in between.
+/// Reads each shard's bounds and entry sizes, and checks for gaps.
 fn read_shards(db: &Database) -> Result<BTreeMap<ShardId, ShardTail>, ReadError> {
     let transaction = db.begin_read()?;
     let entries = transaction.open_table(ENTRIES)?;
@@ -132,7 +132,7 @@ fn read_shards(db: &Database) -> Result<BTreeMap<ShardId, ShardTail>, ReadError>
     Ok(tails)
 }
 
-/// Creates the tables and the identity of a new log; returns the row `identity`.
+/// Creates the tables and identity for a new log. Returns the `identity` row.
 fn prepare(db: &Database, identity: Identity) -> Result<Vec<u8>, redb::Error> {
     let transaction = db.begin_write()?;
     let found = {
@@ -153,7 +153,7 @@ fn prepare(db: &Database, identity: Identity) -> Result<Vec<u8>, redb::Error> {
     Ok(found)
 }
 
-/// Deletes a chunk of the entries whose deletion a stop interrupted; returns true if none is left.
+/// Deletes one chunk of entries left by interrupted purges. Returns true if none remain.
 fn finish_purges(db: &Database) -> Result<bool, redb::Error> {
     let transaction = db.begin_write()?;
     let mut finished = true;

@@ -1,7 +1,7 @@
-//! The log of a node as a whole: opened once, then one [`ShardLog`] for each shard.
+//! The node-wide log, which is opened once and provides a [`ShardLog`] per shard.
 //!
-//! Promises that a file that cannot be trusted is refused when it is opened, and that the end of the last
-//! handle ends the writer and releases the file.
+//! Guarantees that an invalid file is rejected on open, and that dropping the last handle stops the
+//! writer and releases the file.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,15 +14,15 @@ use redb::{Database, DatabaseError};
 use snafu::ResultExt;
 use tokio::sync::mpsc;
 
-use super::exchange::{CopyBounds, Exchange};
-use super::folder::{LogFile, LogFolder, disk_bytes};
+use super::compaction::{Compaction, CopyBounds};
+use super::directory::{LogDirectory, LogFile, disk_bytes};
 use super::journal::JournalFile;
 use super::load::{load, open_error};
 use super::request::LogRequest;
 use super::shard_log::{LogHandle, ShardLog};
 use super::tail::{ShardTail, Tail};
 use super::writer::LogWriter;
-use crate::error::{FileSnafu, Identity, LogDamagedSnafu, StoreError};
+use crate::error::{FileSnafu, Identity, LogCorruptSnafu, StoreError};
 use crate::limits::{LOG_PAGE_CACHE_BYTES, LOG_REQUESTS_MAX, LOG_WRITER_STACK_BYTES};
 use crate::runtime::spawn_worker;
 use crate::sync::lock;
@@ -38,28 +38,28 @@ impl Log {
     /// verifies the whole file.
     pub fn open(path: impl AsRef<Path>, identity: Identity) -> Result<Log, StoreError> {
         let path = path.as_ref().to_path_buf();
-        let folder = Arc::new(LogFile(path.clone()));
-        Self::open_in(folder, path, identity, CopyBounds::default())
+        let directory = Arc::new(LogFile(path.clone()));
+        Self::open_in(directory, path, identity, CopyBounds::default())
     }
 
-    /// Does as [`Self::open`], with the files of `folder`; messages name `path`.
+    /// Like [`Self::open`], but uses the files in `directory`. `path` is used in error messages.
     pub(crate) fn open_in(
-        folder: Arc<dyn LogFolder>,
+        directory: Arc<dyn LogDirectory>,
         path: PathBuf,
         identity: Identity,
         bounds: CopyBounds,
     ) -> Result<Log, StoreError> {
-        let exchange = Some((folder.clone(), bounds));
+        let compaction = Some((directory.clone(), bounds));
         Self::start(
             path,
             identity,
-            exchange,
-            |builder| folder.open(builder),
-            || folder.open_journal(),
+            compaction,
+            |builder| directory.open(builder),
+            || directory.open_journal(),
         )
     }
 
-    /// Does as [`Self::open`], with two files of the caller's disk: the simulation's.
+    /// Like [`Self::open`], but uses two caller-provided files, for the simulator.
     pub fn with_backend(
         backend: impl redb::StorageBackend,
         journal: impl redb::StorageBackend,
@@ -89,23 +89,23 @@ impl Log {
         lock(&self.handle.shards).keys().copied().collect()
     }
 
-    /// Returns the bytes that the log's file takes on its disk; 0 if the log has no file.
+    /// Returns the log file's disk usage in bytes, or 0 if there is no file.
     pub fn disk_bytes(&self) -> u64 {
         disk_bytes(&self.handle.path)
     }
 
-    /// Returns the microseconds that each write took since the log was opened, with its fsync.
+    /// Returns write latencies in microseconds, including fsync, since the log was opened.
     pub fn commits(&self) -> Histogram {
         lock(&self.handle.commits).clone()
     }
 
-    /// Returns the reason why the log refuses everything, if it does.
+    /// Returns the reason the log has failed, if any.
     pub fn failed(&self) -> Option<String> {
         self.handle.failure.get().cloned()
     }
 
-    /// Stores the last committed entries, ends the writer and closes the file. All other handles are
-    /// refused from then on.
+    /// Saves the commit indexes, stops the writer and closes the file. Later operations on other
+    /// handles fail.
     pub async fn close(self) -> io::Result<()> {
         let closed = self.handle.request(|done| LogRequest::Close { done }).await;
         let worker = lock(&self.handle.worker).take();
@@ -114,7 +114,7 @@ impl Log {
             None => false,
         };
         let db = lock(&self.handle.db).take();
-        // A read that began before is on another thread, and short.
+        // Wait for brief in-flight reads on other threads.
         while db.as_ref().is_some_and(|db| Arc::strong_count(db) > 1) {
             tokio::task::yield_now().await;
         }
@@ -127,23 +127,24 @@ impl Log {
     fn start(
         path: PathBuf,
         identity: Identity,
-        exchange: Option<(Arc<dyn LogFolder>, CopyBounds)>,
+        compaction: Option<(Arc<dyn LogDirectory>, CopyBounds)>,
         create: impl FnOnce(&redb::Builder) -> Result<Database, DatabaseError>,
         open_journal: impl FnOnce() -> Result<JournalFile, DatabaseError>,
     ) -> Result<Log, StoreError> {
         let mut builder = Database::builder();
         builder.set_cache_size(LOG_PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
-        // redb may panic on a damaged file instead of returning an error.
+        // redb may panic on a corrupt file instead of returning an error.
         let opened = catch_unwind(AssertUnwindSafe(|| {
             let db = create(&builder).map_err(|error| open_error(&path, error))?;
-            if let Some((folder, _)) = &exchange {
-                // A stop may have left a copy that never took over, and loading may need its room.
-                folder.remove_copy()?;
+            if let Some((directory, _)) = &compaction {
+                // Remove any copy left by an interrupted compaction, since loading may need the
+                // space.
+                directory.remove_copy()?;
             }
             Ok((load(&db, &path, identity, open_journal)?, db))
         }));
         let ((shards, journal), db) = opened.unwrap_or_else(|_| {
-            Err("redb panicked reading it".into()).context(LogDamagedSnafu { path: &path })
+            Err("redb panicked reading it".into()).context(LogCorruptSnafu { path: &path })
         })?;
         let (db, shards) = (Arc::new(db), Arc::new(Mutex::new(shards)));
         let open = Arc::new(Mutex::new(Some(db.clone())));
@@ -151,8 +152,8 @@ impl Log {
         let (sender, requests) = mpsc::channel(LOG_REQUESTS_MAX);
         #[cfg(madsim)]
         let delay = crate::runtime::Delay::default();
-        let exchange = exchange.map(|(folder, bounds)| Exchange {
-            folder,
+        let compaction = compaction.map(|(directory, bounds)| Compaction {
+            directory,
             bounds,
             writer: sender.downgrade(),
             copier: None,
@@ -173,7 +174,7 @@ impl Log {
             purging: Default::default(),
             since_committed: 0,
             has_deleted: true,
-            exchange,
+            compaction,
             #[cfg(madsim)]
             delay: delay.clone(),
         };

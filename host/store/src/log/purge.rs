@@ -1,9 +1,10 @@
-//! Deleting old entries in small steps, between the appends.
+//! Purges old entries in small steps between appends.
 //!
-//! Promises that a transaction deletes little, however many shards purge at once, and yet as much as it appends: so the
-//! deletion keeps up with any rate of writes. The steps that delete more are transactions of their own, most of them without an
-//! fsync. Between two lies a rest (`files/pace.rs`), unless somebody waits; a hurry ends that rest at the next request.
-//! Leaves out the row that says up to where a log is purged: the writer stores that at once, and a start deletes what is left.
+//! Guarantees that each transaction deletes a small amount, however many shards are purging, but as
+//! much as it appends, so purging keeps up with any write rate. Additional steps run as separate
+//! transactions, mostly without fsync. They are throttled (`files/throttle.rs`) unless a caller is
+//! waiting; a boost takes effect at the next request. Out of scope: the purge watermark. The writer
+//! stores it immediately, and startup deletes any leftover entries.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -12,11 +13,11 @@ use aspen_core::ids::ShardId;
 use redb::{Database, Durability};
 
 use super::rows::EntryRows;
-use crate::files::{book_rest, is_hurried};
+use crate::files::{book_rest, is_boosted};
 use crate::limits::{LOG_PURGE_BYTES, LOG_PURGE_STEPS_UNSYNCED};
 use crate::sync::CompletionSender;
 
-/// The deletions that are not finished.
+/// Purges in progress.
 #[derive(Default)]
 pub struct Purging {
     shards: BTreeMap<ShardId, Deletion>,
@@ -34,13 +35,13 @@ struct Deletion {
 }
 
 impl Purging {
-    /// Notes that the entries of `shard` up to index `upto` are to be deleted.
+    /// Schedules the entries of `shard` up to `upto` for deletion.
     pub fn add(&mut self, shard: ShardId, upto: u64) {
         let deletion = self.shards.entry(shard).or_default();
         deletion.upto = upto.max(deletion.upto);
     }
 
-    /// Answers `done` when the last entry of one shard's deletion is reached.
+    /// Notifies `done` when the shard's purge reaches its last entry.
     pub fn add_waiter(&mut self, shard: ShardId, done: CompletionSender) {
         match self.shards.get_mut(&shard) {
             Some(deletion) => deletion.waiters.push(done),
@@ -48,7 +49,7 @@ impl Purging {
         }
     }
 
-    /// Ends the deletion of one shard.
+    /// Finishes a shard's purge.
     pub fn end(&mut self, shard: ShardId) {
         for done in self.shards.remove(&shard).into_iter().flat_map(|ended| ended.waiters) {
             // The sender may have given up waiting.
@@ -60,16 +61,16 @@ impl Purging {
         self.shards.is_empty()
     }
 
-    /// Returns the end of the rest before the next step, if that rest runs.
+    /// Returns the end of the current pause, if any.
     pub fn rest_end(&self) -> Option<Instant> {
-        self.rest_end.filter(|end| Instant::now() < *end && !is_hurried() && !self.is_awaited())
+        self.rest_end.filter(|end| Instant::now() < *end && !is_boosted() && !self.is_awaited())
     }
 
     fn is_awaited(&self) -> bool {
         self.shards.values().any(|deletion| !deletion.waiters.is_empty())
     }
 
-    /// Deletes some entries in a transaction of its own, and begins a rest. Does nothing during a rest.
+    /// Deletes some entries in a separate transaction, then starts a pause. No-op while paused.
     pub fn step(&mut self, db: &Database) -> Result<(), redb::Error> {
         if self.is_empty() || self.rest_end().is_some() {
             return Ok(());
@@ -117,7 +118,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::files::Hurry;
+    use crate::files::Boost;
     use crate::limits::LOG_PAGE_CACHE_BYTES;
     use crate::log::ENTRIES;
     use crate::tests::disk::Power;
@@ -159,7 +160,7 @@ mod tests {
         let (disk, mut builder) = (Arc::default(), Database::builder());
         builder.set_cache_size(LOG_PAGE_CACHE_BYTES);
         let db = builder.create_with_backend(Power::on(&disk)).unwrap();
-        let (mut purging, _hurry) = (Purging::default(), Hurry::begin());
+        let (mut purging, _boost) = (Purging::default(), Boost::begin());
         append(&db, &mut purging, SHARD, LARGE, 1 << 20);
         purging.add(SHARD, LARGE);
         let counts = || {

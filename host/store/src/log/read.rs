@@ -1,6 +1,7 @@
 //! Reading a shard's log: recent entries from memory, older ones from the file.
 //!
-//! Promises entries in order without a gap, read in bounded chunks where openraft allows that.
+//! Guarantees that entries are returned in order with no gaps, in bounded chunks where openraft
+//! allows.
 
 use std::fmt::Debug;
 use std::io;
@@ -76,16 +77,16 @@ impl RaftLogReader<TypeConfig> for ShardLog {
 }
 
 impl ShardLog {
-    /// Returns the entries of `range` in order: at least one if the log has one, and no more than fit in
-    /// `bytes_max` bytes and `entries_max` entries.
+    /// Returns the entries in `range`, in order, up to `bytes_max` and `entries_max`. Always
+    /// returns at least one if any exist.
     fn read(
         &self,
         range: Range<u64>,
         entries_max: usize,
         bytes_max: usize,
     ) -> io::Result<Vec<RaftEntry>> {
-        // Memory and the view of the disk are taken together: in between, the writer could drop
-        // from memory an entry that the view does not show yet.
+        // Capture the cache and the disk view together. Otherwise the writer could evict an entry
+        // that the view does not include.
         let (stored, view, cached, _open) = {
             let memory = lock(&self.tail.memory);
             let range = memory.clip(range);
@@ -122,8 +123,8 @@ impl ShardLog {
         Ok(entries)
     }
 
-    /// Returns a chunk of `range` and the rest of the range, if `leader` leads before and after: then the
-    /// whole chunk was read under this leader.
+    /// Returns a chunk of `range` and the remaining range, provided that `leader` is the leader
+    /// both before and after the read.
     fn read_led(&self, leader: LeaderId, range: Range<u64>) -> Result<Option<Chunk>, LedReadError> {
         self.check_led(leader)?;
         let chunk = self.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
@@ -158,7 +159,7 @@ impl ShardLog {
     }
 }
 
-/// The room that is left in a chunk, and the index that must come next.
+/// A chunk's remaining capacity and the next expected index.
 struct ReadBudget {
     entries: usize,
     bytes: usize,
@@ -166,7 +167,8 @@ struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// Takes room for `entry`; returns false if the entry does not fit. The first one always fits.
+    /// Reserves capacity for `entry`. Returns false if it does not fit; the first entry always
+    /// fits.
     fn take(&mut self, entry: &RaftEntry) -> io::Result<bool> {
         let index = entry.log_id.index;
         if self.next.is_some_and(|next| next != index) {

@@ -9,9 +9,10 @@ use super::tail::{ShardTail, Tail};
 use crate::sync::{CompletionSender, lock};
 use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 
-/// A change of the log. The writer answers when the change is on disk.
+/// A change to the log. The writer responds once it is durable.
 pub enum LogRequest {
-    /// Appends entries; `append` is the number that [`Tail::append`] gave. `done` is taken when the journal has the entries.
+    /// Appends entries. `append` is the sequence number from [`Tail::append`]. `done` is consumed
+    /// once the entries are journaled.
     Append {
         tail: ShardTail,
         entries: Vec<RaftEntry>,
@@ -22,22 +23,22 @@ pub enum LogRequest {
     Vote { tail: ShardTail, vote: Vote, done: CompletionSender },
     /// Deletes everything from index `from` on.
     Truncate { shard: ShardId, from: u64, done: CompletionSender },
-    /// Deletes everything up to `upto`, in chunks. Nobody waits for the end.
+    /// Deletes everything up to `upto` asynchronously, in chunks.
     Purge { tail: ShardTail, upto: LogId },
-    /// Changes nothing. Is answered when the shard's earlier purges have ended; their last step may not be on disk yet.
+    /// Waits for the shard's earlier purges to finish. Their last step may not be durable yet.
     AwaitPurge { shard: ShardId, done: CompletionSender },
-    /// Deletes everything but the vote and the last entry that the log reached.
+    /// Deletes everything except the vote and the last log position.
     Forget { tail: ShardTail, done: CompletionSender },
-    /// Stores a promise, unless the log has reached it.
+    /// Records a previously acknowledged entry, unless the log has already reached it.
     Promise { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
-    /// Stores the last committed entries, which only memory has; no request comes after this one.
+    /// Saves the in-memory commit indexes. This is always the last request.
     Close { done: CompletionSender },
-    /// Takes a copy of the log, which the copier has made.
+    /// Delivers a copy of the log from the copier.
     Copied { copied: Result<redb::Database, redb::Error> },
 }
 
 impl LogRequest {
-    /// Updates the memory of the shard: redb has the change now.
+    /// Updates the shard's in-memory state once the change is in redb.
     pub fn note_written(&self) {
         match self {
             Self::Append { tail, append, entries, .. } => {
@@ -59,13 +60,13 @@ impl LogRequest {
         }
     }
 
-    /// Returns the shard and the entries of a request that the journal can take: one that changes nothing but entries.
+    /// Returns the shard and entries if the request changes only entries and so can be journaled.
     pub fn for_journal(&self) -> Option<(ShardId, &[RaftEntry])> {
         let Self::Append { tail, entries, .. } = self else { return None };
         lock(&tail.memory).promised.is_none().then_some((tail.shard, entries))
     }
 
-    /// Tells the sender of an append that the journal has its entries.
+    /// Acknowledges an append whose entries are in the journal.
     pub fn answer_journaled(&mut self) {
         if let Self::Append { done, .. } = self
             && let Some(done) = done.take()
@@ -74,7 +75,7 @@ impl LogRequest {
         }
     }
 
-    /// Tells the sender of the request how it ended.
+    /// Sends the result to the requester.
     pub fn answer(self, result: &Result<(), String>) {
         let result = result.clone().map_err(io::Error::other);
         let done = match self {
@@ -91,7 +92,7 @@ impl LogRequest {
         let _: Result<(), io::Result<()>> = done.send(result);
     }
 
-    /// Returns the first index of a shard from which on the request changes the entries.
+    /// Returns the shard and first index affected by the request.
     pub fn changes(&self) -> Option<(ShardId, u64)> {
         match self {
             Self::Append { tail, entries, .. } => Some((tail.shard, entries.first()?.log_id.index)),

@@ -1,18 +1,18 @@
-//! The rows of an entry: one, or several for an entry that does not fit into a page.
+//! Stores an entry as one row, or as several if it does not fit in a page.
 //!
-//! redb gives a row that is longer than a page a run of pages of its own, 2, 4, 8 or more: a power of two.
-//! A value of 64 KiB and its head would take 128 KiB. So a large entry is cut into pieces that fill their
-//! runs, of 64 KiB at most, and the rest stays in the row of the entry, which shares its page:
+//! For a row larger than a page, redb allocates a run of pages rounded up to a power of two, so a
+//! 64 KiB value plus its header would take 128 KiB. A large entry is therefore split into pieces of
+//! up to 64 KiB that fill their runs. The tail is kept in the entry's row, which shares a page:
 //!
 //! ```text
 //! entries   (s, 7) -> checksum 8 | entry                                 up to a page
-//!           (s, 8) -> checksum 8 | 2 | length 4 | checksum 8 | end of the entry
-//! pieces    (s, 8, 0) -> 65,516 bytes: 16 pages without a gap            begin of the entry
+//!           (s, 8) -> checksum 8 | 2 | length 4 | checksum 8 | tail of the entry
+//! pieces    (s, 8, 0) -> 65,516 bytes: exactly 16 pages                  start of the entry
 //! ```
 //!
-//! Promises that an entry is read as it was written, or refused with a remedy, and that an entry
-//! takes at most an eighth more than its bytes, and a page.
-//! Leaves out the bytes of an entry (`entry_codec.rs`) and its checksum (`frame.rs`).
+//! Guarantees that an entry is read back intact or rejected with a remedy, and that its space
+//! overhead is at most one eighth plus a page. Out of scope: entry encoding (`entry_codec.rs`) and
+//! checksums (`frame.rs`).
 
 use std::io;
 
@@ -24,42 +24,42 @@ use super::tables::{ENTRIES, EntryKey, PIECES, PieceKey};
 use crate::limits::LOG_PURGE_ENTRY_BYTES;
 use crate::types::RaftEntry;
 
-/// The page of redb, which nothing here can change.
+/// redb's page size, which is not configurable here.
 const PAGE_BYTES: usize = 4096;
 
-/// The longest run of a piece. redb reads the neighbours of a row that it looks for or deletes, and each as a whole.
+/// Maximum run size for a piece. redb reads neighboring rows in full on lookup and deletion.
 const RUN_BYTES_MAX: usize = 64 << 10;
 
-/// Bytes that redb adds to a piece that is alone in its pages: 8 of the page, 12 of the key.
+/// redb's overhead for a piece with its own pages: 8 bytes for the page and 12 for the key.
 const PIECE_OVERHEAD_BYTES: usize = 20;
 
-/// Longest entry with its checksum that has one row: with 18 bytes of redb's it fills a page.
+/// Largest single-row entry, including its checksum. Fills a page with redb's 18-byte overhead.
 const ROW_BYTES_MAX: usize = PAGE_BYTES - 18;
 
-/// Longest end of a large entry that stays in its row: two of them share a page.
+/// Largest tail kept in an entry's row. Two of them fit in a page.
 const END_BYTES_MAX: usize = PAGE_BYTES / 2 - 64;
 
-/// A run of pages may stay empty by one of this many parts, which saves pieces.
+/// A run may waste up to its size divided by this, which reduces the number of pieces.
 const GAP_PART: usize = 16;
 
 /// The entries of all shards, open for writing.
 pub struct EntryRows<'a> {
     entries: redb::Table<'a, EntryKey, &'static [u8]>,
     pieces: redb::Table<'a, PieceKey, &'static [u8]>,
-    /// Room for the bytes of an entry.
+    /// Scratch buffer for encoding an entry.
     bytes: Vec<u8>,
     /// The [`purge_cost`] of the entries that were inserted.
     pub inserted: usize,
 }
 
 impl<'a> EntryRows<'a> {
-    /// Opens the tables, which are made if they are missing.
+    /// Opens the tables, creating them if necessary.
     pub fn open(transaction: &'a WriteTransaction) -> Result<Self, redb::Error> {
         let (entries, pieces) = (transaction.open_table(ENTRIES)?, transaction.open_table(PIECES)?);
         Ok(Self { entries, pieces, bytes: vec![], inserted: 0 })
     }
 
-    /// Stores an entry. The log ends before the entry.
+    /// Stores an entry, which must be past the end of the log.
     pub fn insert(&mut self, shard: ShardId, entry: &RaftEntry) -> Result<(), redb::Error> {
         let (shard, index) = (shard.get(), entry.log_id.index);
         frame::write(entry, &mut self.bytes);
@@ -87,8 +87,8 @@ impl<'a> EntryRows<'a> {
         Ok(())
     }
 
-    /// Deletes a shard's first entries, up to index `upto`, while `budget` is left; returns true if all are gone. Each
-    /// entry takes its [`purge_cost`] from the budget.
+    /// Deletes a shard's oldest entries up to `upto`, charging each one's [`purge_cost`] to
+    /// `budget` until it runs out. Returns true if all were deleted.
     pub fn purge(
         &mut self,
         shard: ShardId,
@@ -110,13 +110,12 @@ impl<'a> EntryRows<'a> {
     }
 }
 
-/// Returns the work of deleting an entry of this length, in bytes.
+/// Returns the cost, in bytes, of deleting an entry of this length.
 fn purge_cost(bytes: usize) -> usize {
     bytes + LOG_PURGE_ENTRY_BYTES
 }
 
-/// Returns the length of the next piece of an entry of which `rest` bytes are left; `None` if they stay in
-/// the entry's row.
+/// Returns the next piece's length when `rest` bytes remain, or `None` if they fit in the row.
 fn piece_bytes(rest: usize) -> Option<usize> {
     if rest <= END_BYTES_MAX {
         return None;
@@ -153,7 +152,7 @@ pub fn read(
 mod tests {
     use super::*;
 
-    /// Bytes of the pages that an entry of `bytes` takes, but for its row.
+    /// Page bytes used by an entry of size `bytes`, excluding its row.
     fn pages(bytes: usize) -> (usize, usize) {
         let (mut rest, mut pages) = (bytes, 0);
         while let Some(piece) = piece_bytes(rest) {

@@ -1,19 +1,20 @@
-//! The log of one shard, as openraft writes it.
+//! The openraft log storage for one shard.
 //!
-//! Promises that an append or a vote is on disk when it is answered, and that the promises of a deleted
-//! replica to others are not forgotten. Leaves out reading (`read.rs`) and the disk (`writer.rs`).
+//! Guarantees that appends and votes are durable when acknowledged, and that a deleted replica's
+//! vote and last log position are retained. Out of scope: reads (`read.rs`) and disk writes
+//! (`writer.rs`).
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Histogram;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
 
-use super::exchange::OpenDatabase;
+use super::compaction::OpenDatabase;
 use super::request::LogRequest;
 use super::tail::{ShardTail, ShardTails};
 use super::writer::Failure;
@@ -21,23 +22,23 @@ use crate::runtime::Worker;
 use crate::sync::{CompletionSender, lock};
 use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 
-/// A handle to the log of a node: the way to its writer and its file.
+/// A handle to a node's log writer and file.
 pub struct LogHandle {
-    // In this order they are dropped: without senders the writer ends, then it is waited for.
+    // Drop order matters: dropping the senders stops the writer, which is then joined.
     pub requests: mpsc::Sender<LogRequest>,
     pub worker: Mutex<Option<Worker>>,
-    /// `None` once the log is closed: then its file can be opened again.
+    /// `None` once the log is closed and its file can be reopened.
     pub db: OpenDatabase,
     pub path: PathBuf,
     pub shards: ShardTails,
     pub failure: Failure,
-    /// Microseconds of each commit.
+    /// Commit latencies in microseconds.
     pub commits: Arc<Mutex<Histogram>>,
     #[cfg(madsim)]
     pub delay: crate::runtime::Delay,
 }
 
-/// The log of one shard, as openraft uses it.
+/// One shard's log, as used by openraft.
 #[derive(Clone)]
 pub struct ShardLog {
     pub(super) log: Arc<LogHandle>,
@@ -47,7 +48,7 @@ pub struct ShardLog {
 impl LogHandle {
     /// Sends a request, unless the log has failed.
     pub async fn send(&self, request: LogRequest) -> io::Result<()> {
-        // A writer that failed must end too.
+        // A failed writer must still be able to stop.
         let ends = matches!(request, LogRequest::Close { .. });
         if let Some(failure) = self.failure.get().filter(|_| !ends) {
             return Err(io::Error::other(failure.clone()));
@@ -67,21 +68,21 @@ impl LogHandle {
 }
 
 impl ShardLog {
-    /// Makes a handle to the log of the shard that `tail` names.
+    /// Creates a handle to the log for `tail`'s shard.
     pub(super) fn new(log: Arc<LogHandle>, tail: ShardTail) -> Self {
         Self { log, tail }
     }
 
-    /// Returns the last entry that is deleted.
+    /// Returns the last purged entry.
     pub fn purged(&self) -> Option<LogId> {
         lock(&self.tail.memory).purged
     }
 
-    /// Returns the last entry that this replica acknowledged, if its log ends before that entry: the
-    /// replica was deleted, or restored from an older copy. Other replicas count on it for entries
-    /// that it lacks, so it must neither vote nor stand for election.
+    /// Returns the last entry this replica acknowledged, if the log no longer reaches it because
+    /// the replica was deleted or restored from an older copy. Its peers assume that it has those
+    /// entries, so it must neither vote nor campaign.
     pub fn promised(&self) -> Option<LogId> {
-        lock(&self.tail.memory).promised.filter(|_| !is_planted(Defect::ForgetPromise))
+        lock(&self.tail.memory).promised.filter(|_| !is_injected(Bug::ForgetPromise))
     }
 
     /// Returns the last entry, on disk or not.
@@ -89,24 +90,24 @@ impl ShardLog {
         lock(&self.tail.memory).last()
     }
 
-    /// Returns the bytes of the entries after index `after`, up to index `upto`; roughly.
+    /// Returns the approximate size of the entries after `after`, up to `upto`.
     pub fn bytes_between(&self, after: u64, upto: u64) -> u64 {
         lock(&self.tail.memory).sizes.between(after, upto)
     }
 
-    /// Returns the last entry to delete, so that at most `bytes` are left up to index `upto`; `None` if no
-    /// more are there.
+    /// Returns the last index to purge so that at most `bytes` remain up to `upto`, or `None` if no
+    /// purge is needed.
     pub fn cut(&self, upto: u64, bytes: u64) -> Option<u64> {
         lock(&self.tail.memory).sizes.cut(upto, bytes)
     }
 
-    /// Drops the entries that contradict a state that reaches to `applied`, before Raft starts: the state
-    /// came with a snapshot from another replica. Returns the last entry that is deleted once Raft runs.
+    /// Before Raft starts, drops entries that conflict with a state at `applied` received in a
+    /// snapshot. Returns what the last purged entry will be once Raft is running.
     ///
-    /// `applied` is committed. If the log reaches that index but ends in an older term, then the log
-    /// holds another entry at that index, and nothing from there on was ever committed; the entries
-    /// before are in the state. A log that is merely shorter stays: openraft closes the gap, by
-    /// deleting up to `applied`.
+    /// `applied` is committed. If the log reaches that index but ends in an older term, it holds a
+    /// different entry there, and nothing from that point on was committed. Earlier entries are
+    /// already in the state. A log that is merely shorter is kept; openraft closes the gap by
+    /// purging up to `applied`.
     pub async fn fit(&mut self, applied: Option<LogId>) -> io::Result<Option<LogId>> {
         let (last, purged) = {
             let memory = lock(&self.tail.memory);
@@ -126,14 +127,15 @@ impl ShardLog {
         self.log.request(|done| LogRequest::Promise { tail, acknowledged, done }).await
     }
 
-    /// Deletes everything but the vote and the last entry that the log reached: the replica is gone,
-    /// but its promises hold. The caller has stopped the replica's Raft group.
+    /// Deletes everything except the vote and last log position, which must outlive the replica.
+    /// The caller must have stopped the replica's Raft instance.
     pub async fn forget(&mut self) -> io::Result<()> {
-        // After a stop in between, the next start finds a purged log, and deletes the rest.
+        // If this is interrupted, the next startup finds a purged log and deletes the rest.
         if let Some(last) = self.last() {
             self.purge(last).await?;
         }
-        // The purge goes in small steps. All at once the other shards would wait for it. The next request tells of a failure.
+        // Purge in small steps to avoid blocking other shards. The next request reports any
+        // failure.
         let (tail, shard) = (self.tail.clone(), self.tail.shard);
         let _ = self.log.request(|done| LogRequest::AwaitPurge { shard, done }).await;
         self.log.request(|done| LogRequest::Forget { tail, done }).await
@@ -157,8 +159,8 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
         self.log.request(|done| LogRequest::Vote { tail, vote, done }).await
     }
 
-    /// Keeps the id in memory; a later transaction writes it. A crash in between costs a restarted
-    /// replica a moment until the leader names the id again, never an entry.
+    /// Keeps the id in memory for a later transaction to write. A crash before then loses no
+    /// entries; the replica only waits briefly for the leader to resend the id.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut memory = lock(&self.tail.memory);
         memory.committed = committed;
@@ -187,9 +189,9 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
         self.log.request(|done| LogRequest::Truncate { shard, from, done }).await
     }
 
-    /// Returns before the entries are deleted: a crash in between only leaves more entries than needed.
+    /// Returns before the entries are deleted. A crash in between only leaves extra entries.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let upto = match is_planted(Defect::PurgeEarly) {
+        let upto = match is_injected(Bug::PurgeEarly) {
             true => lock(&self.tail.memory).committed.unwrap_or(upto).max(upto),
             false => upto,
         };

@@ -1,22 +1,22 @@
-//! The bytes of a shard's log, by index: how much comes after an entry, and how much to delete.
+//! Tracks a shard's log size by index, to measure ranges and decide how much to purge.
 //!
 //! ```text
 //! index   1 ... 40 | 41 ... 44 | 45 ........ 300 | 301 ..
 //! bytes        64K        138K              203K     210K     counted from the start of the log
 //! ```
 //!
-//! Promises to know each sum within [`LOG_MARK_BYTES`], or within the size of the one entry that is
-//! larger: a mark is set where the log has grown by so much, instead of a number for every entry.
-//! Leaves out the file, which rounds rows up to whole pages (`rows.rs`).
+//! Guarantees that sizes are accurate to within [`LOG_MARK_BYTES`] or one entry, whichever is
+//! larger, because the size is sampled at that interval instead of per entry. Out of scope: page
+//! rounding in the file (`rows.rs`).
 
 use std::collections::VecDeque;
 
 use crate::limits::LOG_MARK_BYTES;
 
-/// The sizes of a log that grows at its end and is deleted at its beginning.
+/// Size samples for a log that is appended at the back and purged from the front.
 #[derive(Debug, Default)]
 pub struct LogSizes {
-    /// An entry, and the bytes of all entries up to it.
+    /// Pairs of an index and the cumulative size up to it.
     marks: VecDeque<(u64, u64)>,
     /// Bytes of the deleted entries.
     deleted: u64,
@@ -27,7 +27,7 @@ pub struct LogSizes {
 }
 
 impl LogSizes {
-    /// Counts the entry `index`, which follows all others.
+    /// Accounts for a newly appended entry.
     pub fn push(&mut self, index: u64, bytes: usize) {
         (self.last, self.total) = (index, self.total + bytes as u64);
         let marked = self.marks.back().map_or(self.deleted, |(_, upto)| *upto);
@@ -36,7 +36,7 @@ impl LogSizes {
         }
     }
 
-    /// Forgets the entries from `index` on.
+    /// Removes the entries starting at `index`.
     pub fn truncate(&mut self, index: u64) {
         if index > self.last {
             return;
@@ -46,19 +46,19 @@ impl LogSizes {
         self.last = index.saturating_sub(1);
     }
 
-    /// Forgets the entries up to `index`.
+    /// Removes the entries up to `index`.
     pub fn purge(&mut self, index: u64) {
         self.deleted = self.upto(index);
         while self.marks.pop_front_if(|(marked, _)| *marked <= index).is_some() {}
     }
 
-    /// Returns the bytes of the entries after `after`, up to `upto`.
+    /// Returns the size of the entries after `after`, up to `upto`.
     pub fn between(&self, after: u64, upto: u64) -> u64 {
         self.upto(upto).saturating_sub(self.upto(after))
     }
 
-    /// Returns the last entry to delete, so that at most `bytes` are left up to the entry `upto`; `None`
-    /// if no more are there.
+    /// Returns the last index to purge so that at most `bytes` remain up to `upto`, or `None` if no
+    /// purge is needed.
     pub fn cut(&self, upto: u64, bytes: u64) -> Option<u64> {
         let excess = self.upto(upto).checked_sub(bytes).filter(|excess| *excess > self.deleted)?;
         let at = self.marks.partition_point(|(_, marked)| *marked < excess);
@@ -96,7 +96,7 @@ mod tests {
         sizes.truncate(9);
         sizes.push(9, 1);
         assert_eq!(sizes.between(6, 9), 2 * LOG_MARK_BYTES + 1);
-        // A snapshot of another replica reaches beyond the log.
+        // A snapshot from another replica extends past the end of the log.
         sizes.purge(500);
         assert_eq!((sizes.between(0, 600), sizes.cut(600, 0)), (0, None));
         sizes.push(501, 7);

@@ -1,26 +1,26 @@
 //! The tables of the log's redb database.
 //!
 //! ```text
-//! entries   (shard, index)          -> an entry, or the end of a large one
+//! entries   (shard, index)          -> an entry, or the tail of a large one
 //! pieces    (shard, index, number)  -> a piece of a large entry
 //! bounds    (shard, which)          -> vote, committed, purged, promised
-//! meta      "identity"              -> cluster and node; before them the journal's mark, unless the log is closed
+//! meta      "identity"              -> journal marker (unless the log is closed), cluster, node
 //! ```
 //!
-//! Leaves out the rows of an entry (`rows.rs`), and the check of a file at a start (`load.rs`).
+//! Out of scope: entry rows (`rows.rs`) and startup verification (`load.rs`).
 
 use redb::TableDefinition;
 
 /// Shard and index.
 pub type EntryKey = (u16, u64);
-/// Shard, index and number of the piece, from 0 on.
+/// Shard, index and zero-based piece number.
 pub type PieceKey = (u16, u64, u16);
 
-/// (shard, index) to the row of an entry.
+/// Maps (shard, index) to an entry's row.
 pub const ENTRIES: TableDefinition<EntryKey, &[u8]> = TableDefinition::new("entries");
-/// (shard, index, number) to a piece of an entry.
+/// Maps (shard, index, number) to a piece of an entry.
 pub const PIECES: TableDefinition<PieceKey, &[u8]> = TableDefinition::new("pieces");
-/// (shard, [`VOTE`] or another) to its encoded value.
+/// Maps a shard and a kind, such as [`VOTE`], to its encoded value.
 pub const BOUNDS: TableDefinition<(u16, u8), &[u8]> = TableDefinition::new("bounds");
 /// The node's identity.
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");

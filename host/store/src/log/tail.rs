@@ -5,9 +5,9 @@
 //!          deleted     | read from redb      | in memory, written or about to be
 //! ```
 //!
-//! Promises that an entry is readable from the moment it is appended: an entry that is not yet in redb
-//! is never dropped from memory. When the cache is full, entries in redb are dropped, oldest first.
-//! Leaves out all disk access.
+//! Guarantees that an entry is readable as soon as it is appended, because it is never evicted
+//! before it reaches redb. When the cache is full, persisted entries are evicted oldest first. Out
+//! of scope: disk access.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +20,7 @@ use super::sizes::LogSizes;
 use crate::limits::{LOG_CACHE_BYTES_MAX, LOG_ENTRY_OVERHEAD_BYTES};
 use crate::types::{LogId, RaftEntry, Vote};
 
-/// The tails of all shards, as the handles of a log and its writer share them.
+/// The tails of all shards, shared by the log's handles and writer.
 pub type ShardTails = Arc<Mutex<BTreeMap<ShardId, ShardTail>>>;
 
 /// A shard and the part of its log that is in memory.
@@ -31,7 +31,7 @@ pub struct ShardTail {
 }
 
 impl ShardTail {
-    /// Makes a tail that handles can share.
+    /// Creates a tail that handles can share.
     pub fn new(shard: ShardId, tail: Tail) -> Self {
         Self { shard, memory: Arc::new(Mutex::new(tail)) }
     }
@@ -42,15 +42,15 @@ impl ShardTail {
 pub struct Tail {
     /// The last vote that is on disk.
     pub vote: Option<Vote>,
-    /// The last entry of an earlier replica that was deleted here, until the log reaches as far again.
+    /// The last entry of a previously deleted local replica, kept until the log catches up to it.
     pub promised: Option<LogId>,
-    /// The last committed entry that openraft named.
+    /// The last committed entry reported by openraft.
     pub committed: Option<LogId>,
-    /// True if the disk has an older one.
+    /// True if `committed` has not been saved yet.
     pub committed_unsaved: bool,
     /// Everything up to here is deleted.
     pub purged: Option<LogId>,
-    /// The bytes of the log, on disk or about to be.
+    /// The log's size, including pending writes.
     pub sizes: LogSizes,
     last: Option<LogId>,
     cached: BTreeMap<u64, CachedEntry>,
@@ -66,7 +66,7 @@ struct CachedEntry {
 }
 
 impl Tail {
-    /// Makes a tail from the bounds on disk: no entry is cached.
+    /// Creates a tail from the stored bounds, with an empty cache.
     pub fn stored(
         vote: Option<Vote>,
         promised: Option<LogId>,
@@ -82,23 +82,23 @@ impl Tail {
         self.last.max(self.purged)
     }
 
-    /// Returns the last entry that stays promised when everything is deleted: that of this log, or of an
-    /// earlier one if that log reached further.
+    /// Returns the position to retain if the log is deleted: the end of this log or of an earlier
+    /// one, whichever is later.
     pub fn promise(&self) -> Option<LogId> {
         self.last().max(self.promised)
     }
 
-    /// Returns true if something is promised and a log that reaches to `last` has all of it.
+    /// Returns true if `promised` is set and a log ending at `last` covers it.
     pub fn restores(&self, last: Option<LogId>) -> bool {
         self.promised.is_some() && last >= self.promised
     }
 
-    /// Notes that the log reaches to `last` on disk.
+    /// Records that the log is durable up to `last`.
     pub fn reaches(&mut self, last: Option<LogId>) {
         self.promised = self.promised.filter(|promised| Some(*promised) > last);
     }
 
-    /// Adds entries and returns the number of this append.
+    /// Adds entries and returns the append's sequence number.
     pub fn append(&mut self, entries: &[RaftEntry]) -> u64 {
         self.appends += 1;
         if let Some(first) = entries.first() {
@@ -115,7 +115,7 @@ impl Tail {
         self.appends
     }
 
-    /// Returns true if the committed entry is in redb once everything up to append number `append` is.
+    /// Returns true if writing all appends up to number `append` puts the committed entry in redb.
     pub fn is_committed_written(&self, append: u64) -> bool {
         let written = self.flushed.max(append);
         // An entry that is not cached was written long ago.
@@ -123,7 +123,7 @@ impl Tail {
         cached.is_none_or(|cached| cached.append <= written)
     }
 
-    /// Notes that everything up to append number `append` is in redb: it may leave the cache.
+    /// Records that appends up to number `append` are in redb and may be evicted.
     pub fn flushed(&mut self, append: u64) {
         self.flushed = self.flushed.max(append);
         while self.bytes > LOG_CACHE_BYTES_MAX
@@ -162,7 +162,7 @@ impl Tail {
         range.start.max(first)..range.end.min(end)
     }
 
-    /// Returns the index from which on all entries are in memory.
+    /// Returns the first index of the cached suffix of the log.
     pub fn cached_from(&self) -> u64 {
         self.cached.first_key_value().map_or(u64::MAX, |(index, _)| *index)
     }
@@ -174,7 +174,7 @@ impl Tail {
     }
 
     fn drop_from(&mut self, index: u64) {
-        // Nearly always nothing has to go, and splitting a map counts the entries that stay.
+        // Usually there is nothing to remove, and splitting a map counts its remaining entries.
         if self.cached.last_key_value().is_none_or(|(last, _)| *last < index) {
             return;
         }
@@ -184,7 +184,7 @@ impl Tail {
     }
 }
 
-/// Returns the bytes that an entry takes in memory, roughly.
+/// Returns an entry's approximate memory usage in bytes.
 pub fn cost(entry: &RaftEntry) -> usize {
     let payload = match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.0.len(),

@@ -1,17 +1,16 @@
-//! The one writer of a node's log: all waiting requests, of all shards, with one fsync.
+//! The single log writer. Uses group commit to write all shards' pending requests with one fsync.
 //!
 //! ```text
-//! s0 append 7,8 --+--> one record of the journal --> answers to both
+//! s0 append 7,8 --+--> one journal record --> both acknowledged
 //! s3 append 2   --+        |
 //!                          v
-//! s3 vote       --+--> one redb transaction, with all appends of the journal --> answers to both
+//! s3 vote       --+--> one redb transaction, with all journaled appends --> both acknowledged
 //! s0 append 9   --+
 //! ```
 //!
-//! Promises that requests of one shard take effect in the order in which they were sent, that no
-//! request is answered with success before it is on disk, and that after the first failure everything
-//! is refused: the content of a failing disk is not known. Old entries are deleted in small steps,
-//! between other requests.
+//! Guarantees that each shard's requests take effect in order and are acknowledged only once
+//! durable. After the first failure all requests are rejected, because the disk contents are
+//! unknown. Old entries are purged in small steps between other requests.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,15 +18,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::function::Histogram;
 use aspen_core::ids::ShardId;
 use bytes::Bytes;
 use redb::Database;
 use tokio::sync::mpsc;
 
-use super::exchange::{Exchange, OpenDatabase, Purges};
+use super::compaction::{Compaction, OpenDatabase, Purges};
 use super::journal::Journal;
 use super::purge::Purging;
 use super::request::LogRequest;
@@ -40,36 +39,36 @@ use crate::runtime::block_until;
 use crate::sync::lock;
 use crate::types::LogId;
 
-/// The reason why the log refuses everything, once it does.
+/// The reason the log has failed, if it has.
 pub type Failure = Arc<OnceLock<String>>;
 
 /// The writer's side of a log.
 pub struct LogWriter {
     pub db: Arc<Database>,
-    /// The same file, as the handles see it.
+    /// The same database, shared with the handles.
     pub open: OpenDatabase,
     pub identity: Identity,
     pub journal: Journal,
-    /// The appends that the journal has, and redb has not. They are answered.
+    /// Acknowledged appends that are in the journal but not yet in redb.
     pub journaled: Vec<LogRequest>,
     pub path: PathBuf,
     pub shards: ShardTails,
     pub requests: mpsc::Receiver<LogRequest>,
     pub failure: Failure,
-    /// Microseconds of each write.
+    /// Write latencies in microseconds.
     pub commits: Arc<Mutex<Histogram>>,
     pub purging: Purging,
-    /// Writes since the last one that stored the committed entries.
+    /// Writes since the commit indexes were last saved.
     pub since_committed: u32,
-    /// True if entries were deleted since the size of the file was last looked at.
+    /// True if entries were deleted since the file size was last checked.
     pub has_deleted: bool,
     /// `None` for a log without a file.
-    pub exchange: Option<Exchange>,
+    pub compaction: Option<Compaction>,
     #[cfg(madsim)]
     pub delay: crate::runtime::Delay,
 }
 
-/// Rows of the table `bounds` that a transaction changes; `None` is deleted.
+/// The `bounds` rows that a transaction changes. `None` deletes the row.
 #[derive(Default)]
 struct BoundRows(Vec<((u16, u8), Option<Bytes>)>);
 
@@ -90,10 +89,10 @@ impl LogWriter {
             let result = self.guarded(|this| this.write_counted(&mut requests, !open));
             if result.is_ok() {
                 requests.iter().for_each(LogRequest::note_written);
-                self.exchange.iter_mut().for_each(|exchange| exchange.note(&requests));
+                self.compaction.iter_mut().for_each(|compaction| compaction.note(&requests));
             }
-            // The last append's answer covers those before it, and openraft takes answers in any
-            // order: it then wakes up once and commits everything at once, instead of a part.
+            // Respond in reverse. The last append covers the earlier ones and openraft accepts any
+            // order, so it wakes once and commits everything together.
             for request in requests.drain(..).rev() {
                 match request {
                     LogRequest::AwaitPurge { shard, done } if result.is_ok() => {
@@ -104,27 +103,27 @@ impl LogWriter {
             }
             self.has_deleted |= !self.purging.is_empty();
             if result.is_ok() && open && self.guarded(|this| this.purging.step(&this.db)).is_ok() {
-                self.exchange_file(copied);
-            } else if let (Some(copied), Some(exchange)) = (copied, &mut self.exchange) {
+                self.compact_file(copied);
+            } else if let (Some(copied), Some(compaction)) = (copied, &mut self.compaction) {
                 drop(copied);
-                exchange.give_up();
+                compaction.give_up();
             }
         }
-        if let (None, Some(exchange)) = (self.failure.get(), &self.exchange)
-            && let Err(error) = exchange.folder.remove_journal()
+        if let (None, Some(compaction)) = (self.failure.get(), &self.compaction)
+            && let Err(error) = compaction.directory.remove_journal()
         {
-            // The log is closed: no start reads the journal.
+            // The log was closed cleanly, so startup will not read the journal.
             tracing::warn!("{}", chain(&error));
         }
-        // First the requests: a copier that waits to send its copy must end.
+        // Drop the queue first, to unblock a copier that is waiting to send its copy.
         drop(self.requests);
-        if let Some(copier) = self.exchange.and_then(|exchange| exchange.copier) {
+        if let Some(copier) = self.compaction.and_then(|compaction| compaction.copier) {
             copier.end().await;
         }
     }
 
-    /// Takes all waiting requests; waits for one if there is nothing else to do. Returns false if no
-    /// more can come.
+    /// Receives all pending requests, waiting for one if idle. Returns false if the queue is
+    /// closed.
     async fn receive(&mut self, requests: &mut Vec<LogRequest>) -> bool {
         let receive = self.requests.recv_many(requests, LOG_REQUESTS_MAX);
         if self.purging.is_empty() {
@@ -133,11 +132,11 @@ impl LogWriter {
         block_until(self.purging.rest_end(), receive).is_none_or(|received| received > 0)
     }
 
-    /// Goes over to a copy of the file if one is ready; begins to make one if the file has become too large.
-    fn exchange_file(&mut self, copied: Option<Result<Database, redb::Error>>) {
-        let Some(exchange) = &mut self.exchange else { return };
+    /// Switches to a finished copy, or starts a new one if the file has grown too large.
+    fn compact_file(&mut self, copied: Option<Result<Database, redb::Error>>) {
+        let Some(compaction) = &mut self.compaction else { return };
         if let Some(copied) = copied {
-            let take = || exchange.take(copied, &self.db, &self.shards);
+            let take = || compaction.take(copied, &self.db, &self.shards);
             match catch_unwind(AssertUnwindSafe(take)) {
                 Ok(Ok(None)) => {}
                 Ok(Ok(Some((copy, purges)))) => self.go_over_to(copy, purges),
@@ -146,23 +145,23 @@ impl LogWriter {
             }
         } else if self.has_deleted && self.purging.is_empty() {
             self.has_deleted = false;
-            exchange.begin_if_due(&self.db, &self.shards);
+            compaction.begin_if_due(&self.db, &self.shards);
         }
     }
 
-    /// Goes on in `copy`, which may have entries that were deleted after they were copied.
+    /// Switches to `copy`, which may still contain entries purged after they were copied.
     fn go_over_to(&mut self, copy: Database, purges: Purges) {
         let copy = Arc::new(copy);
         *lock(&self.open) = Some(copy.clone());
         let old = std::mem::replace(&mut self.db, copy);
-        if let Some(exchange) = &mut self.exchange {
-            exchange.close(old);
+        if let Some(compaction) = &mut self.compaction {
+            compaction.close(old);
         }
         purges.into_iter().for_each(|(shard, upto)| self.purging.add(shard, upto));
     }
 
-    /// Does `work` unless something failed before, and remembers a failure for good. redb may panic on damaged pages: that
-    /// is a failure like any other.
+    /// Runs `work` unless the log has already failed. Any failure is permanent, including a redb
+    /// panic on a corrupt page.
     fn guarded(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<(), redb::Error>,
@@ -182,7 +181,7 @@ impl LogWriter {
         Err(self.fail(&error))
     }
 
-    /// Remembers a failure for good.
+    /// Marks the log as permanently failed.
     fn fail(&mut self, error: &str) -> String {
         let error = format!("{error}; the log takes nothing more until this node restarts");
         tracing::error!("{error}");
@@ -190,7 +189,7 @@ impl LogWriter {
         self.failure.get_or_init(|| error).clone()
     }
 
-    /// Does as [`Self::write_durably`] if there is anything to write, and counts the time.
+    /// Calls [`Self::write_durably`] if there is anything to write, and records the latency.
     fn write_counted(
         &mut self,
         requests: &mut Vec<LogRequest>,
@@ -207,7 +206,7 @@ impl LogWriter {
         written
     }
 
-    /// Writes the requests to the journal or to redb. Afterwards `requests` are those that redb has taken.
+    /// Writes requests to the journal or redb. On return, `requests` holds those written to redb.
     fn write_durably(
         &mut self,
         requests: &mut Vec<LogRequest>,
@@ -235,9 +234,9 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Returns true if the system group has committed more than redb says. A node admits the members of the map that it
-    /// has applied, and a start applies up to the stored entry. With an old one the node would refuse the voters of its own
-    /// log, and could never hear of a commit.
+    /// Returns true if the system group's commit index is ahead of the saved one. A node accepts
+    /// only members in its applied map, and startup applies only up to the saved index. With a
+    /// stale index, the node could reject the voters in its own log and never learn of a commit.
     fn system_has_committed(&self) -> bool {
         let shards = lock(&self.shards);
         shards.get(&ShardId::SYSTEM).is_some_and(|tail| lock(&tail.memory).committed_unsaved)
@@ -254,7 +253,7 @@ impl LogWriter {
         Ok(bytes <= JOURNAL_RECORD_BYTES_MAX && self.journal.append(entries())?)
     }
 
-    /// Writes the requests in one durable transaction, and the row `identity` if it changes.
+    /// Writes the requests, and any change to the `identity` row, in one durable transaction.
     fn commit(
         &mut self,
         requests: &[LogRequest],
@@ -262,7 +261,7 @@ impl LogWriter {
         is_last: bool,
     ) -> Result<(), redb::Error> {
         let mut transaction = self.db.begin_write()?;
-        if is_planted(Defect::AckBeforeSync) {
+        if is_injected(Bug::AckBeforeSync) {
             transaction.set_durability(redb::Durability::None)?;
         }
         let mut rows = BoundRows::default();
@@ -315,7 +314,7 @@ impl LogWriter {
                 self.purging.add(tail.shard, upto.index);
             }
             LogRequest::Promise { tail, acknowledged, .. } => {
-                // In memory at once: a later append of this transaction may fulfil the promise.
+                // Update memory now, since a later append in this transaction may reach the entry.
                 let mut memory = lock(&tail.memory);
                 if memory.promise() < Some(*acknowledged) {
                     memory.promised = Some(*acknowledged);
@@ -330,7 +329,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Deletes all of a shard's log but its vote and its promise, in one step.
+    /// Deletes a shard's log in one step, except for its vote and last position.
     fn forget(
         &mut self,
         tail: &ShardTail,
@@ -349,9 +348,9 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Returns the committed entries that only memory knows, of entries that are on disk with this
-    /// transaction. An entry can be known to be committed while it still waits here, and a start must not
-    /// look for an entry that the disk does not have. If the transaction fails, the log is dead anyway.
+    /// Returns the unsaved commit indexes whose entries will be durable after this transaction. An
+    /// entry can be committed while still queued here, and startup must not look for one that is
+    /// not on disk. If the transaction fails, the log is unusable anyway.
     fn unsaved_committed(&self, requests: &[LogRequest]) -> Vec<(ShardId, Option<LogId>)> {
         let mut written: BTreeMap<ShardId, u64> = BTreeMap::new();
         for request in requests {
@@ -366,7 +365,7 @@ impl LogWriter {
                 return None;
             }
             memory.committed_unsaved = false;
-            let committed = match is_planted(Defect::ApplyBeforeCommit) {
+            let committed = match is_injected(Bug::ApplyBeforeCommit) {
                 true => memory.last(),
                 false => memory.committed,
             };
@@ -385,7 +384,7 @@ impl BoundRows {
         self.0.push(((shard.get(), row), None));
     }
 
-    /// Opens the table only if a row changes: a table without changes is not written either.
+    /// Opens the table only if a row changes, to avoid writing an unchanged table.
     fn write(self, transaction: &redb::WriteTransaction) -> Result<(), redb::Error> {
         if self.0.is_empty() {
             return Ok(());
@@ -401,7 +400,7 @@ impl BoundRows {
     }
 }
 
-/// Takes a copy of the log out of the requests, if one came.
+/// Extracts a finished log copy from the requests, if there is one.
 fn take_copied(requests: &mut Vec<LogRequest>) -> Option<Result<Database, redb::Error>> {
     let is_copy = |request: &mut LogRequest| matches!(request, LogRequest::Copied { .. });
     match requests.extract_if(.., is_copy).next() {

@@ -1,7 +1,8 @@
-//! Change sets that follow each other, encoded as the file will hold them.
+//! Consecutive change sets in their on-disk encoding.
 //!
-//! Apply encodes a change set while its keys and values are in the processor's cache. A flush then copies and frees few
-//! large pieces of memory instead of many small ones. Promises that readers decode a batch once, however many they are.
+//! Apply encodes a change set while its keys and values are still in the CPU cache. A flush then
+//! copies and frees a few large allocations instead of many small ones. Guarantees that a batch is
+//! decoded only once, regardless of the number of readers.
 
 use std::sync::OnceLock;
 
@@ -9,21 +10,21 @@ use aspen_core::change::ChangeSet;
 use aspen_core::codec::encode;
 use aspen_core::ids::{Revision, Timestamp};
 
-/// The change sets of some revisions, in order.
+/// The change sets for consecutive revisions.
 #[derive(Debug, Default)]
 pub struct ChangeBatch {
     pub first: Revision,
     pub last: Revision,
-    /// The latest commit time. Times may fall from one revision to the next.
+    /// The latest commit time. Commit times are not monotonic in revision order.
     pub latest: Timestamp,
     count: usize,
-    /// Each change set in postcard's format, one after the other.
+    /// The concatenated postcard encodings of the change sets.
     encoded: Vec<u8>,
     decoded: OnceLock<Vec<ChangeSet>>,
 }
 
 impl ChangeBatch {
-    /// Adds the next change set. Nobody has read the batch yet.
+    /// Appends a change set. The batch must not have been read yet.
     pub fn push(&mut self, set: &ChangeSet) {
         if self.count == 0 {
             self.first = set.revision;
@@ -33,7 +34,7 @@ impl ChangeBatch {
         postcard::to_io(set, &mut self.encoded).expect("writing to memory cannot fail");
     }
 
-    /// Moves the change sets into a batch without spare memory; `None` if there are none.
+    /// Moves the change sets into a batch with no spare capacity. Returns `None` if empty.
     pub fn take(&mut self) -> Option<ChangeBatch> {
         self.encoded.shrink_to_fit();
         (self.count > 0).then(|| std::mem::take(self))
@@ -53,7 +54,7 @@ impl ChangeBatch {
         })
     }
 
-    /// Returns the bytes that [`encode`] makes of one list of all change sets of the batches.
+    /// Encodes all the batches' change sets as a single list, as [`encode`] would.
     pub fn join(batches: &[&ChangeBatch]) -> Vec<u8> {
         // A list is its length, then its items (postcard's wire format, "seq").
         let length = encode(&batches.iter().map(|batch| batch.count).sum::<usize>());

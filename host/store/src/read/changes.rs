@@ -1,16 +1,17 @@
 //! Reading the change log of a shard, and waiting for changes.
 //!
 //! ```text
-//! revisions   forgotten | rows of the file | in memory: change tail
+//! revisions   compacted | rows in the file | in memory: change tail
 //!                       horizon            flushed                  applied
 //! ```
 //!
-//! Promises every change set after a revision, in order, without a gap: each revision has one, so a missing one is
-//! found, and is an error unless the horizon has passed it. Readers at the end of the change log read memory alone.
-//! Leaves out the choice of keys and the size of an answer (`aspen-node`).
+//! Guarantees that all change sets after a revision are returned in order with no gaps. Every
+//! revision has one, so a missing change set is detected, and is an error unless it is behind the
+//! horizon. Readers at the tail read only from memory. Out of scope: key filtering and response
+//! size (`aspen-node`).
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::state::ChangeLogStatus;
 use aspen_core::view::HostError;
@@ -19,7 +20,7 @@ use super::reader::StateReader;
 use crate::state;
 use crate::sync::lock;
 
-/// A part of a change log, as far as it was read.
+/// The progress of a change log read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangesRead {
     /// The revision up to which the change sets were read.
@@ -28,23 +29,23 @@ pub struct ChangesRead {
     pub revision: Revision,
 }
 
-/// Change sets that are read after one revision.
+/// The state of a change log read.
 struct Reading<'a> {
-    /// The revision of the last one.
+    /// The last revision read.
     through: Revision,
     visit: &'a mut dyn FnMut(&ChangeSet) -> bool,
-    /// The reader wants no more.
+    /// True once the visitor has asked to stop.
     is_done: bool,
 }
 
 impl Reading<'_> {
-    /// Takes the next change set, unless it was read before. Returns false if the next one is not wanted, or if one is
-    /// missing before this one.
+    /// Visits a change set unless it was already read. Returns false if the visitor is done or
+    /// there is a gap before this one.
     fn take(&mut self, set: &ChangeSet) -> bool {
         if set.revision <= self.through {
             return true;
         }
-        if set.revision != self.through.next() && !is_planted(Defect::LoseChanges) {
+        if set.revision != self.through.next() && !is_injected(Bug::LoseChanges) {
             return false;
         }
         self.is_done = !(self.visit)(set);
@@ -56,8 +57,9 @@ impl Reading<'_> {
 }
 
 impl StateReader {
-    /// Calls `visit` with the change sets after `after`, the oldest first, until it returns false: that one counts as
-    /// not read. The inner error tells the horizon, if the next change set is not kept any more. Blocks for the disk.
+    /// Calls `visit` for each change set after `after`, oldest first, until it returns false, which
+    /// leaves that change set unread. The inner error reports the horizon if the next change set
+    /// was compacted. Blocks on disk I/O.
     pub fn changes(
         &self,
         after: Revision,
@@ -80,7 +82,7 @@ impl StateReader {
             }
             if read_before == Some(through) {
                 let missing = format!("it lacks {}", through.next());
-                // Another replica would hide the fault from the simulator.
+                // Failing over to another replica would hide the fault from the simulator.
                 #[cfg(madsim)]
                 panic!("{}: {missing}", self.shared.owner.shard);
                 #[cfg(not(madsim))]
@@ -98,8 +100,8 @@ impl StateReader {
         }
     }
 
-    /// Returns the last revision before all changes that are later than `time`. The inner error tells the horizon, if
-    /// later changes than that are not kept any more.
+    /// Returns the last revision that precedes all changes after `time`. The inner error reports
+    /// the horizon if those changes were compacted.
     pub fn revision_at(
         &self,
         time: Timestamp,
@@ -116,14 +118,14 @@ impl StateReader {
             self.shared.end_read(transaction)?;
         }
         let found = first.map_or(revision, |first| Revision::new(first.get().saturating_sub(1)));
-        // Last, for the horizon may have passed the moment meanwhile.
+        // Check this last, because the horizon may have passed `time` during the read.
         let log = lock(&self.shared.live).status.change_log;
         let is_kept = log.retention.is_on() && time >= log.horizon_time;
         Ok(if is_kept { Ok(found.max(log.horizon)) } else { Err(log) })
     }
 
-    /// Waits until the shard has a later revision than `revision`, which it has. One task at a time may wait. It
-    /// bounds the wait: a stopped replica has no more revisions.
+    /// Waits for the shard to advance past `revision`, which it must have reached. Only one task
+    /// may wait at a time, and it must use a timeout because a stopped replica never advances.
     pub async fn beyond(&self, revision: Revision) {
         while lock(&self.shared.live).status.header.revision <= revision {
             self.shared.changed.notified().await;

@@ -1,20 +1,20 @@
-//! A view of one shard's state that does not change while apply goes on.
+//! A view of a shard's state that remains fixed while apply continues.
 //!
 //! ```text
-//! apply     ... batch | looks, pins |          held          | batch ...
-//! reader                       view ----------- pages of it ----------------- dropped
+//! apply     ... batch | check, pin  |         paused         | batch ...
+//! reader                       view ----------- reads pages ----------------- dropped
 //! gate                         closed ---------- dropped
 //! ```
 //!
-//! Promises that every read of a [`PinnedView`] sees the state as of the batch after which it was
-//! made, and that while its [`Gate`] exists nothing more is applied on this replica, so the replica
-//! acknowledges and shows nothing more. As long as a view lives, it costs the memtables of that
-//! moment (at most twice those of a shard), a connection, a write-ahead log that is not emptied
-//! beyond the view, and the old file if the state moves to another one meanwhile. Leaves out the bounds on the number of views and on their life (`aspen-node`).
+//! Guarantees that every read from a [`PinnedView`] sees the state as of the batch at which it was
+//! pinned. While its [`Gate`] exists, the replica applies, acknowledges and exposes nothing new. An
+//! open view retains its memtables (at most twice a shard's limit), a connection, the write-ahead
+//! log from that point on, and the old state file if it is replaced. Out of scope: limits on view
+//! count and lifetime (`aspen-node`).
 
 use std::sync::Mutex;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::view::{HostError, View};
 use tokio::sync::{mpsc, oneshot};
@@ -26,20 +26,20 @@ use crate::memtable::Memtable;
 use crate::replica::{ApplyRequest, HeldInspection, ReadTransaction};
 use crate::sync::lock;
 
-/// A view that does not change. A drop frees everything that it holds.
+/// An immutable view. Dropping it releases all its resources.
 pub struct PinnedView {
     header: Header,
     transaction: Mutex<ReadTransaction>,
-    /// Records that the view has instead of those of the state.
+    /// Records that override the underlying state.
     records: Memtable,
 }
 
-/// Holds apply back until it is dropped.
+/// Pauses apply until dropped.
 #[derive(Debug)]
 pub struct Gate(#[expect(dead_code, reason = "its drop is what counts")] oneshot::Sender<()>);
 
 impl PinnedView {
-    /// Runs `read` on the view. Blocks for the disk, and for another read of this view.
+    /// Runs `read` on the view. Blocks on disk I/O and on other reads of this view.
     pub fn read<R>(
         &self,
         read: impl FnOnce(&dyn View, Header) -> Result<R, HostError>,
@@ -49,20 +49,20 @@ impl PinnedView {
         read(&view, self.header)
     }
 
-    /// Returns the numbers of the state as of the view.
+    /// Returns the state header as of the view.
     pub fn header(&self) -> Header {
         self.header
     }
 
-    /// Puts `records` in the place of the state's, and `header` in the place of its numbers.
+    /// Overlays `records` on the state and replaces its header with `header`.
     pub fn with(self, records: Memtable, header: Header) -> PinnedView {
         PinnedView { records, header, ..self }
     }
 }
 
 impl StateReader {
-    /// Returns a view of the state between two batches, and the gate that keeps the next batch from being
-    /// applied. Returns the obstacle instead if `refuse` finds one at that moment.
+    /// Pins the state between batches. Returns the view and a gate that blocks the next batch, or
+    /// the error that `refuse` reports at that point.
     pub async fn pin<E: Send + 'static>(
         &self,
         refuse: impl FnOnce(&Resident) -> Option<E> + Send + 'static,
@@ -76,9 +76,9 @@ impl StateReader {
                 Some(found) => Ok(Err(found)),
                 None => reader.pin_now().map(|view| Ok((view, Gate(gate)))),
             };
-            // The caller may have given up waiting: then the gate is dropped here.
+            // If the caller has stopped waiting, the gate is dropped here.
             let _ = done.send(pinned);
-            (!is_planted(Defect::OpenGate)).then_some(opened)
+            (!is_injected(Bug::OpenGate)).then_some(opened)
         });
         let requests: mpsc::Sender<_> = self.requests.upgrade().ok_or_else(stopped)?;
         requests.send(ApplyRequest::Hold(inspection)).await.map_err(|_| stopped())?;

@@ -1,9 +1,9 @@
-//! The handle to a replica's state for everyone but Raft: reads, and questions about the replica.
+//! The handle that code outside Raft uses to read and inspect a replica's state.
 //!
-//! Promises that one read sees one revision, that of the latest batch or a later one, and that
-//! readers neither wait for apply nor make it wait. Survives the installation of a snapshot: the
-//! next read uses the new file. A read is linearizable only if the caller first waits until the entries
-//! that it wants to see are applied.
+//! Guarantees that each read sees a single revision, no older than the latest batch, and that
+//! readers and apply do not block each other. After a snapshot is installed, the next read uses the
+//! new file. A read is linearizable only if the caller first waits for the required entries to be
+//! applied.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::buffer::{BufferedState, Status};
 use crate::error::{StoreError, chain};
-use crate::files::{Hurry, hurry_for};
+use crate::files::{Boost, boost_for};
 use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyRequest, CallObserver, Shared};
@@ -31,14 +31,14 @@ use crate::sync::{CompletionSender, lock};
 #[derive(Clone)]
 pub struct StateReader {
     pub(crate) shared: Arc<Shared>,
-    /// Never used to send: its other end is dropped when the apply worker has ended.
+    /// Never used for sending. The receiver is dropped when the apply worker exits.
     pub(crate) worker: mpsc::Sender<()>,
     /// Does not keep the worker alive.
     pub(crate) requests: mpsc::WeakSender<ApplyRequest>,
 }
 
 impl StateReader {
-    /// Runs `read` on the state as of the latest batch. Blocks for the disk as long as `read` reads.
+    /// Runs `read` on the state as of the latest batch. Blocks on disk I/O.
     pub fn read<R>(
         &self,
         read: impl FnOnce(&dyn View, Header) -> Result<R, HostError>,
@@ -49,8 +49,7 @@ impl StateReader {
         Ok(result)
     }
 
-    /// Does as [`Self::read`], also with the parts that live in memory: waits for its turn between two
-    /// batches.
+    /// Like [`Self::read`], but includes the memory-resident state. Runs between batches.
     pub async fn inspect<R: Send + 'static>(
         &self,
         read: impl FnOnce(&dyn View, &Resident, Header) -> Result<R, HostError> + Send + 'static,
@@ -67,12 +66,12 @@ impl StateReader {
         answer.await.map_err(|_| stopped())?
     }
 
-    /// Tells `observer` of every call from now on. Only the first observer counts.
+    /// Notifies `observer` of every subsequent call. Only the first observer is registered.
     pub fn watch_calls(&self, observer: CallObserver) {
         self.shared.calls.observe(observer);
     }
 
-    /// Returns the condition of the replica.
+    /// Returns the replica's status.
     pub fn status(&self) -> Status {
         lock(&self.shared.live).status.clone()
     }
@@ -87,69 +86,68 @@ impl StateReader {
         lock(&self.shared.live).status.applied.map_or(0, |log_id| log_id.index)
     }
 
-    /// Returns a number that grows by one with each applied entry, also with each of a pack.
+    /// Returns a counter of applied entries, counting each entry in a batch separately.
     pub fn applied_entries(&self) -> u64 {
-        self.applied() + self.shared.packed.load(Ordering::Relaxed)
+        self.applied() + self.shared.batched.load(Ordering::Relaxed)
     }
 
-    /// Returns the entry time at which the next lease ends or schedule is due.
+    /// Returns the entry time of the next lease expiry or scheduled run.
     pub fn next_due(&self) -> Option<Timestamp> {
         lock(&self.shared.live).status.next_due
     }
 
-    /// Returns the bytes of the state's file and of its write-ahead log.
+    /// Returns the combined size of the state file and its write-ahead log.
     pub fn bytes(&self) -> u64 {
         self.shared.file_bytes()
     }
 
-    /// Returns the bytes that the stored rows take in the state's file, whole pages counted.
+    /// Returns the size of the pages in use in the state file.
     pub fn used_bytes(&self) -> u64 {
         self.shared.used_bytes()
     }
 
-    /// Returns the bytes of the current snapshot's file.
+    /// Returns the size of the current snapshot file.
     pub fn snapshot_bytes(&self) -> u64 {
         self.shared.snapshots.current().map_or(0, |snapshot| snapshot.snapshot.bytes)
     }
 
-    /// Returns true if the current snapshot is of a state that was much larger: a new one gives room back.
+    /// Returns true if the state has shrunk enough that a new snapshot would reclaim space.
     pub fn has_outgrown_snapshot(&self) -> bool {
         self.snapshot_bytes() > 2 * self.used_bytes() + STATE_WASTE_BYTES_MAX
     }
 
-    /// Writes everything applied to the file, and gives back the room that deleted rows, old views and
-    /// earlier writes have left on the disk. Returns when that is done, or when it has to wait for
-    /// another time.
-    pub async fn tidy(&self) {
+    /// Flushes applied entries and reclaims the disk space left by deleted rows, old views and
+    /// earlier writes. Returns when the work is complete or has been deferred.
+    pub async fn vacuum(&self) {
         let requests: [fn(CompletionSender) -> ApplyRequest; 2] =
-            [|done| ApplyRequest::Flush { done }, |done| ApplyRequest::Tidy { done }];
+            [|done| ApplyRequest::Flush { done }, |done| ApplyRequest::Vacuum { done }];
         for request in requests {
             let (done, answer) = oneshot::channel();
             let Some(worker) = self.requests.upgrade() else { return };
-            // A failure is the replica's, which remembers it.
+            // The replica records any failure itself.
             let _ = worker.send(request(done)).await;
             drop(worker);
             let _ = answer.await;
         }
     }
 
-    /// Lets the next snapshot be made that Raft asks for, however large the state is.
+    /// Allows the next snapshot that Raft requests, regardless of the state's size.
     pub fn want_snapshot(&self) {
         self.shared.snapshot_due.want();
     }
 
-    /// Does as [`Self::want_snapshot`] for a caller that waits: the snapshot is made at full speed, for this time.
+    /// Like [`Self::want_snapshot`], but for a waiting caller: disables throttling for `time`.
     pub fn need_snapshot(&self, time: Duration) {
         self.want_snapshot();
-        hurry_for(time);
+        boost_for(time);
     }
 
-    /// Lets every later snapshot wait until its last entry is confirmed ([`Self::confirm`]).
+    /// Makes future snapshots wait until their last entry is confirmed ([`Self::confirm`]).
     pub fn await_confirmations(&self) {
         self.shared.confirmation.begin();
     }
 
-    /// Confirms the state after entry `index` and before: snapshots up to it may become current.
+    /// Confirms the state through entry `index`, allowing snapshots up to it to become current.
     pub fn confirm(&self, index: u64) {
         self.shared.confirmation.confirm(index);
     }
@@ -170,13 +168,13 @@ impl StateReader {
         at.iter().map(|index| live.digests.get(*index)).collect()
     }
 
-    /// Takes the replica out of service for good, because it differs from the others: the next start
-    /// rebuilds its state, and until then it applies and answers nothing.
+    /// Takes a diverged replica out of service. It neither applies entries nor serves requests
+    /// until the next startup rebuilds its state.
     pub async fn quarantine(&self, divergence: Divergence) {
         let shared = self.shared.clone();
         let marked = Runtime::spawn_blocking(move || {
             let marked = recovery::mark(&shared.dir, &divergence);
-            // Without the mark the next start finds the difference anew.
+            // Without the marker file, the divergence is detected again after a restart.
             if let Err(error) = marked {
                 tracing::error!("{} cannot be marked: {}", shared.owner.shard, chain(&error));
             }
@@ -187,32 +185,32 @@ impl StateReader {
         }
     }
 
-    /// Returns the log lines and faults of calls after an entry that this replica applied since it was
-    /// opened; of one name or component if wanted.
+    /// Returns the logs and faults of calls after index `after` that this replica has applied since
+    /// it was opened, optionally filtered by alias or component.
     pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
-        // The caller goes on after the last index, so it must not get a part of a pack.
+        // The caller resumes after the last index, so it must not get a partial batch.
         let applied = LogIndex::new(self.applied());
         let mut notes = self.shared.calls.notes(after, of);
         notes.retain(|note| note.index <= applied);
         notes
     }
 
-    /// Returns the note of the call that a request made, if this replica has it.
+    /// Returns the call log record for a request, if this replica has it.
     pub fn note_of(&self, request: &RequestId) -> Option<CallNote> {
         self.shared.calls.note_of(request)
     }
 
-    /// Returns figures of each function that this replica called since it was opened.
+    /// Returns per-function statistics since this replica was opened.
     pub fn statistics(&self) -> Vec<FunctionStatistics> {
         self.shared.calls.statistics()
     }
 
-    /// Returns the microseconds of each flush, and of the copy for each snapshot.
+    /// Returns flush and snapshot copy durations in microseconds.
     pub fn flush_and_snapshot_times(&self) -> (Histogram, Histogram) {
         (lock(&self.shared.flush_times).clone(), lock(&self.shared.snapshot_times).clone())
     }
 
-    /// Returns how far the hash of the state as of an entry is, which a [`Command::Verify`] asked for.
+    /// Returns the progress of the state hash requested by the [`Command::Verify`] at `index`.
     ///
     /// [`Command::Verify`]: aspen_core::protocol::Command::Verify
     pub fn verification(&self, index: LogIndex) -> Verification {
@@ -244,11 +242,11 @@ impl StateReader {
         self.shared.snapshots.receive(bytes, checksum)
     }
 
-    /// Waits until the state machine was dropped and its file is closed: then its folder may be
-    /// opened again. The caller drops the [`crate::Raft`] or shuts it down before.
+    /// Waits until the state machine is dropped and its file is closed, so that the directory can
+    /// be reopened. The caller must first drop or shut down the [`crate::Raft`].
     pub async fn closed(&self) {
-        // A snapshot may be in the making.
-        let _hurry = Hurry::begin();
+        // A snapshot may be in progress.
+        let _boost = Boost::begin();
         self.worker.closed().await;
         self.shared.close_idle();
     }

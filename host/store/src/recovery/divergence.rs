@@ -1,15 +1,15 @@
-//! The mark of a replica that computed another state than a majority of its shard.
+//! The marker file for a replica whose state has diverged from the quorum's.
 //!
 //! ```text
-//! found        mark written, synced --> the replica stops
-//! next start   state set aside, tainted snapshot deleted --> mark says so
-//!              state rebuilt and on disk (`recover.rs`)   --> mark deleted
+//! detected       marker written and synced                 --> the replica stops
+//! next startup   state set aside, tainted snapshot deleted --> marker updated
+//!                state rebuilt and durable (`recover.rs`)  --> marker deleted
 //! ```
 //!
-//! Promises that after a crash at any point no state that was computed at or after the first
-//! difference is used again. The log and the vote are not touched: the entries are not in doubt, only
-//! the state that this replica computed from them. The kept snapshot is used only if it is of before the
-//! difference; if the log is deleted too, another replica sends a snapshot on request.
+//! Guarantees that no state computed at or after the divergence is reused, even after a crash at
+//! any point. The log and vote are left intact, since only the computed state is in doubt. The
+//! local snapshot is used only if it predates the divergence. Otherwise, if the log has been
+//! purged, a snapshot is requested from another replica.
 
 use std::fmt;
 use std::fs;
@@ -26,13 +26,14 @@ use crate::snapshot::Snapshots;
 
 const MARK: &str = "diverged";
 
-/// The place in the log where a replica parted from the others.
+/// The log position at which a replica diverged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
-    /// The first entry known after which the digests differ.
+    /// The first entry at which the digests are known to differ.
     pub index: u64,
-    /// The last entry known after which they were equal. If it is the one before `index`, the replicas
-    /// parted at `index`; else the digests in between were not kept any more.
+    /// The last entry at which the digests are known to match. If it immediately precedes `index`,
+    /// the divergence is exactly at `index`; otherwise the digests in between were no longer
+    /// available.
     pub agreed: Option<u64>,
     /// This replica's digest at `index`.
     pub own: Digest,
@@ -42,12 +43,12 @@ pub struct Divergence {
     pub others: u64,
     /// Number of voters.
     pub voters: u64,
-    /// Addresses of the shard's other members, which can give a snapshot.
+    /// Addresses of the shard's other members, which can supply a snapshot.
     pub members: Vec<String>,
 }
 
 impl Divergence {
-    /// Returns true if `index` is the very entry at which the replicas parted.
+    /// Returns true if `index` is the exact point of divergence.
     pub fn is_exact(&self) -> bool {
         self.agreed.is_some_and(|agreed| agreed + 1 == self.index)
     }
@@ -67,7 +68,7 @@ impl fmt::Display for Divergence {
 
 impl std::error::Error for Divergence {}
 
-/// The content of the mark's file.
+/// The contents of the marker file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct DivergenceMark {
     divergence: Divergence,
@@ -75,7 +76,7 @@ struct DivergenceMark {
     cleansed: bool,
 }
 
-/// Notes, durably, that the replica in `dir` diverged.
+/// Durably records that the replica in `dir` has diverged.
 pub fn mark(dir: &Path, divergence: &Divergence) -> Result<(), StoreError> {
     write(dir, &DivergenceMark { divergence: divergence.clone(), cleansed: false })
 }
@@ -85,8 +86,8 @@ pub fn recorded_divergence(dir: &Path) -> Result<Option<Divergence>, StoreError>
     Ok(read(dir)?.map(|mark| mark.divergence))
 }
 
-/// Takes the tainted files out of use: the state, by `set_aside`, and a snapshot after the last entry
-/// at which the replica is known to have been right.
+/// Retires the tainted files: the state, using `set_aside`, and any snapshot newer than the last
+/// known good entry.
 pub fn cleanse(
     dir: &Path,
     shard: ShardId,
@@ -104,12 +105,12 @@ pub fn cleanse(
     write(dir, &mark)
 }
 
-/// Deletes the mark: the state is rebuilt and on disk.
+/// Deletes the marker once the rebuilt state is durable.
 pub fn unmark(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(MARK);
     if path.exists() {
         files::remove(&path)?;
-        files::sync_folder(&path)?;
+        files::sync_directory(&path)?;
     }
     Ok(())
 }
@@ -123,7 +124,7 @@ fn write(dir: &Path, mark: &DivergenceMark) -> Result<(), StoreError> {
     files::publish(&new, &path)
 }
 
-/// Reads the mark. A mark that cannot be read still marks: no entry is known to be good then.
+/// Reads the marker. An unreadable one still indicates divergence, with no known good entry.
 fn read(dir: &Path) -> Result<Option<DivergenceMark>, StoreError> {
     let path: PathBuf = dir.join(MARK);
     if !path.exists() {
@@ -139,6 +140,6 @@ fn read(dir: &Path) -> Result<Option<DivergenceMark>, StoreError> {
         voters: 0,
         members: vec![],
     };
-    let damaged = |_| DivergenceMark { divergence: unknown(), cleansed: false };
-    Ok(Some(aspen_core::codec::decode(&bytes).unwrap_or_else(damaged)))
+    let corrupt = |_| DivergenceMark { divergence: unknown(), cleansed: false };
+    Ok(Some(aspen_core::codec::decode(&bytes).unwrap_or_else(corrupt)))
 }

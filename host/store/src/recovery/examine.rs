@@ -1,6 +1,6 @@
-//! The check of a replica's files while its node does not run: what the next start would find.
+//! Checks a stopped replica's files and reports what the next startup would find.
 //!
-//! Reads all of the state and of the snapshot, and changes nothing that the node wrote. Leaves out the log.
+//! Reads the entire state and snapshot without modifying them. Out of scope: the log.
 
 use std::path::Path;
 
@@ -16,28 +16,28 @@ use crate::types::LogId;
 /// The files of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaFiles {
-    /// Index of the last entry that the state has; `None` for an empty state, and for one that cannot be used.
+    /// The state's last applied index, or `None` if the state is empty or unusable.
     pub state: Option<u64>,
     /// Entry time of that state.
     pub time: Option<Timestamp>,
-    /// Index of the last entry that the kept snapshot has; `None` without one that can be used.
+    /// The snapshot's last index, or `None` if there is no usable snapshot.
     pub snapshot: Option<u64>,
-    /// Files that are damaged, or were computed wrongly: the next start does not use them.
-    pub damage: Vec<String>,
-    /// The reason why the next start would be refused.
+    /// Corrupt or diverged files, which the next startup will not use.
+    pub corruption: Vec<String>,
+    /// The reason the next startup would fail.
     pub refusal: Option<String>,
 }
 
-/// Checks the files in folder `dir` of a replica of `shard`.
+/// Checks the replica of `shard` in `dir`.
 pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<ReplicaFiles, StoreError> {
-    let (mut files, mut damage) = (ReplicaFiles::default(), vec![]);
+    let (mut files, mut corruption) = (ReplicaFiles::default(), vec![]);
     let index = |log_id: Option<LogId>| log_id.map(|log_id| log_id.index);
     let diverged = recorded_divergence(dir)?;
-    damage.extend(diverged.as_ref().map(ToString::to_string));
+    corruption.extend(diverged.as_ref().map(ToString::to_string));
     if let Some(file) = state::find_newest(dir)? {
         let path = file.path.display();
         match state::examine(&file.path) {
-            // Its entries are right, its state is not.
+            // The replica's entries are correct, but its state is not.
             Ok(_) if diverged.is_some() => {}
             Ok((owner, progress)) if owner == (Owner { identity, shard }) => {
                 files.state = index(progress.applied);
@@ -47,14 +47,14 @@ pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<Replica
                 let foreign = foreign(&file.path, &Owner { identity, shard }, &owner);
                 files.refusal = Some(foreign.to_string());
             }
-            Err(error) if error.is_damage() => {
-                damage.push(format!("state {path}: {}", chain(&error)));
+            Err(error) if error.is_corruption() => {
+                corruption.push(format!("state {path}: {}", chain(&error)));
             }
             Err(error) => files.refusal = Some(format!("state {path}: {}", chain(&error))),
         }
     }
     let snapshot = snapshot::read(dir).map_err(|reason| {
-        damage.push(format!("snapshot in {}: {reason}", dir.display()));
+        corruption.push(format!("snapshot in {}: {reason}", dir.display()));
     });
     if let Ok(Some(snapshot)) = snapshot {
         let last = index(snapshot.meta.last_log_id);
@@ -63,8 +63,8 @@ pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<Replica
                 files.snapshot = last;
             }
             Ok(()) => {}
-            Err(error) => damage.push(chain(&error)),
+            Err(error) => corruption.push(chain(&error)),
         }
     }
-    Ok(ReplicaFiles { damage, ..files })
+    Ok(ReplicaFiles { corruption, ..files })
 }

@@ -1,13 +1,13 @@
-//! A new state file: a copy of a snapshot, or an empty one.
+//! Creates a state file, either empty or from a snapshot.
 //!
-//! Promises that a state file under its final name is complete and on disk, and that a snapshot of
-//! another shard or another cluster is refused.
+//! Guarantees that a state file is complete and durable before it gets its final name, and that a
+//! snapshot from another shard or cluster is rejected.
 
 use std::path::Path;
 
 use snafu::{ResultExt, ensure};
 
-use crate::error::{SnapshotDamagedSnafu, StateStorageSnafu, StoreError};
+use crate::error::{SnapshotCorruptSnafu, StateStorageSnafu, StoreError};
 use crate::files;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Owner, SqliteState, StateFile, StateFileError};
@@ -18,7 +18,7 @@ pub struct OpenState {
     pub file: StateFile,
 }
 
-/// Makes the state in `snapshot` the newest one, after `current`, which stays in place.
+/// Installs `snapshot` as the successor to `current`, which is left in place.
 pub fn install(
     snapshot: &Snapshot,
     owner: &Owner,
@@ -42,7 +42,7 @@ pub fn install(
     let checked = check().map_err(StateFileError::into_sqlite);
     let (found, same) = checked.context(StateStorageSnafu { what: "opening a snapshot", path })?;
     let what = "its content is not what was announced";
-    ensure!(same, SnapshotDamagedSnafu { path: &snapshot.snapshot.path, what });
+    ensure!(same, SnapshotCorruptSnafu { path: &snapshot.snapshot.path, what });
     let ours = (found.shard, found.identity.cluster) == (owner.shard, owner.identity.cluster);
     match ours {
         true => publish(file, &new),
@@ -50,8 +50,8 @@ pub fn install(
     }
 }
 
-/// Makes a state in the empty folder `dir`: that of `snapshot`, or an empty one.
-pub fn begin_anew(
+/// Creates a state in the empty directory `dir`, from `snapshot` if one is given.
+pub fn start_over(
     dir: &Path,
     owner: &Owner,
     snapshot: Option<&Snapshot>,
@@ -66,7 +66,7 @@ pub fn begin_anew(
     }
 }
 
-/// Makes an empty state.
+/// Creates an empty state.
 pub(super) fn create(file: StateFile, owner: &Owner) -> Result<OpenState, StoreError> {
     let new = files::with_suffix(&file.path, ".new");
     files::remove_database(&new)?;
@@ -75,7 +75,7 @@ pub(super) fn create(file: StateFile, owner: &Owner) -> Result<OpenState, StoreE
     publish(file, &new)
 }
 
-/// Gives a complete, closed state its name and opens it.
+/// Renames a complete, closed state file into place and opens it.
 fn publish(file: StateFile, new: &Path) -> Result<OpenState, StoreError> {
     files::sync(new)?;
     files::publish(new, &file.path)?;
@@ -84,7 +84,7 @@ fn publish(file: StateFile, new: &Path) -> Result<OpenState, StoreError> {
     Ok(OpenState { state, file })
 }
 
-/// Makes the error of a state at `path` that belongs to `found` and not to `owner`.
+/// Returns the error for a state at `path` that belongs to `found` instead of `owner`.
 pub(super) fn foreign(path: &Path, owner: &Owner, found: &Owner) -> StoreError {
     StoreError::ForeignState {
         path: path.to_path_buf(),

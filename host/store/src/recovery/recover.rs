@@ -1,18 +1,18 @@
-//! The rebuilding of a shard's state at a start.
+//! Rebuilds a shard's state at startup.
 //!
 //! ```text
-//! state-3.db good ------------------------------------------> use it
-//! state-3.db damaged --> set aside --> snapshot good --------> state-4.db, a copy of it
-//!                                  --> log complete ---------> state-4.db, empty; Raft re-applies
-//!                                  --> neither --------------> StateLost: join the node anew
+//! state-3.db valid ------------------------------------------> use it
+//! state-3.db corrupt --> set aside --> snapshot valid -------> state-4.db, a copy of it
+//!                                  --> log complete ---------> state-4.db, empty; Raft reapplies
+//!                                  --> neither --------------> StateLost: rejoin the node
 //! ```
 //!
-//! A replica that diverged (`divergence.rs`) begins as if its state was damaged, and its snapshot too
-//! if that one was made after the difference.
+//! A diverged replica's state (`divergence.rs`) is treated as corrupt, as is any snapshot taken
+//! after the divergence.
 //!
-//! Promises that the state reaches at least to the last deleted entry of the log. The state may be older
-//! than the log's committed entries (a power cut): Raft applies those again. Another node's state is not
-//! damage but a mistake of the operator, and is refused untouched.
+//! Guarantees that the state covers at least the last purged log entry. After a power failure it
+//! may trail the committed entries, which Raft then reapplies. A state that belongs to another node
+//! indicates operator error rather than corruption, and is rejected without being modified.
 
 use std::fs;
 use std::path::Path;
@@ -27,10 +27,10 @@ use crate::snapshot::{Snapshot, Snapshots};
 use crate::state::{Owner, SqliteState, StateFile, newest};
 use crate::types::LogId;
 
-/// A file that exists while a state is open: if it exists at the next start, the stop was not clean.
+/// A marker file that exists while a state is open. At startup, it indicates an unclean shutdown.
 const OPEN_MARK: &str = "state.open";
 
-/// Opens or rebuilds the state in folder `dir`. `purged` is the last deleted entry of the log.
+/// Opens or rebuilds the state in directory `dir`. `purged` is the last deleted entry of the log.
 pub fn recover(
     dir: &Path,
     owner: &Owner,
@@ -56,22 +56,22 @@ pub fn recover(
         let covered = applied >= Some(purged);
         ensure!(covered, StateLostSnafu { shard: owner.shard, dir, applied, purged });
     }
-    // Raft may purge the log up to the entry that is reported as applied: the state must not get lost.
+    // Raft may purge the log up to the reported applied entry, so the state must be durable.
     let path = &opened.file.path;
     opened.state.checkpoint().context(StateStorageSnafu { what: "checkpointing", path })?;
     fs::write(&mark, []).context(FileSnafu { what: "creating", path: &mark })?;
-    files::sync_folder(&mark)?;
-    // An empty state is rebuilt too: from a log that is complete.
+    files::sync_directory(&mark)?;
+    // An empty state also counts as rebuilt, since the log is complete.
     divergence::unmark(dir)?;
     Ok(opened)
 }
 
-/// Notes that the state in `dir` was closed in good order.
+/// Records that the state in `dir` was closed cleanly.
 pub fn mark_closed(dir: &Path) -> Result<(), StoreError> {
     files::remove(&dir.join(OPEN_MARK))
 }
 
-/// Opens `file`, or moves it aside if it is damaged and returns it as the error.
+/// Opens `file`, or moves it aside if it is corrupt and returns it as the error.
 fn open_or_set_aside(
     file: StateFile,
     owner: &Owner,
@@ -82,8 +82,8 @@ fn open_or_set_aside(
             true => Ok(Ok(OpenState { state, file })),
             false => Err(foreign(&file.path, owner, &found)),
         },
-        Err(error) if error.is_damage() => {
-            tracing::warn!("state {} is damaged: {error}; setting it aside", file.path.display());
+        Err(error) if error.is_corruption() => {
+            tracing::warn!("state {} is corrupt: {error}; setting it aside", file.path.display());
             set_aside(&file)?;
             Ok(Err(file))
         }
@@ -94,8 +94,8 @@ fn open_or_set_aside(
     }
 }
 
-/// Replaces a missing state, or one that ends before `purged`, by that of the snapshot, if the snapshot is
-/// good and reaches further.
+/// Restores from the snapshot if the state is missing or ends before `purged`, provided that the
+/// snapshot is valid and newer.
 fn restore_if_behind(
     opened: Result<OpenState, StateFile>,
     owner: &Owner,
@@ -120,28 +120,28 @@ fn restore_if_behind(
     Ok(opened)
 }
 
-/// Keeps a damaged file for people to look into, in place of an earlier one.
+/// Keeps a corrupt file for inspection, replacing any previous one.
 fn set_aside(file: &StateFile) -> Result<(), StoreError> {
     let dir = file.dir();
     for name in files::names(dir)? {
-        if name.contains(".damaged") {
+        if name.contains(".corrupt") {
             files::remove(&dir.join(name))?;
         }
     }
     let wal = files::with_suffix(&file.path, "-wal");
     if wal.exists() {
-        files::publish(&wal, &files::with_suffix(&file.path, ".damaged-wal"))?;
+        files::publish(&wal, &files::with_suffix(&file.path, ".corrupt-wal"))?;
     }
     files::remove(&files::with_suffix(&file.path, "-shm"))?;
-    files::publish(&file.path, &files::with_suffix(&file.path, ".damaged"))
+    files::publish(&file.path, &files::with_suffix(&file.path, ".corrupt"))
 }
 
-/// Returns the current snapshot, if its checksum is right.
+/// Returns the current snapshot if its checksum is valid.
 fn good_snapshot(snapshots: &Snapshots) -> Result<Option<Snapshot>, StoreError> {
     let Some(snapshot) = snapshots.current() else { return Ok(None) };
     match snapshot.snapshot.verify() {
         Ok(()) => Ok(Some(snapshot)),
-        Err(error @ StoreError::SnapshotDamaged { .. }) => {
+        Err(error @ StoreError::SnapshotCorrupt { .. }) => {
             tracing::warn!("{error}");
             snapshots.discard()?;
             Ok(None)

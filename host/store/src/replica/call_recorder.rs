@@ -1,6 +1,6 @@
-//! The record of the calls that a replica applied: their log lines, faults and figures.
+//! Records the log lines, faults and metrics of the calls that a replica applied.
 //!
-//! Promises that nothing that is applied depends on this record, nor on the time that a call took.
+//! Guarantees that the applied state never depends on these records or on call durations.
 
 use std::mem;
 use std::sync::{Mutex, OnceLock};
@@ -11,16 +11,16 @@ use aspen_core::ids::{Caller, ComponentRef, Fuel, LogIndex, RequestId, ShardId, 
 
 use crate::sync::lock;
 
-/// Is told of a call that was applied: the time that it took by this machine's clock, and the fuel
-/// charged if the function ran to an end.
+/// A callback for each applied call. Receives the locally measured duration and, if the function
+/// ran to completion, the fuel charged.
 pub type CallObserver = Box<dyn Fn(&Call, Duration, Option<Fuel>) + Send + Sync>;
 
-/// The entry of a call, its entry time, its caller and request.
+/// A call's log entry, entry time, caller and request.
 pub struct CallOrigin {
     pub index: LogIndex,
     pub time: Timestamp,
     pub caller: Caller,
-    /// `None` for the call of a schedule.
+    /// `None` for a scheduled call.
     pub request: Option<RequestId>,
 }
 
@@ -32,18 +32,18 @@ pub struct CallRecorder {
 }
 
 impl CallRecorder {
-    /// Makes an empty record.
+    /// Creates an empty recorder.
     pub fn new(shard: ShardId) -> Self {
         Self { shard, notes: Mutex::default(), observer: OnceLock::new() }
     }
 
-    /// Tells `observer` of every call from now on. Only the first observer counts.
+    /// Registers `observer` for all subsequent calls. Only the first registration takes effect.
     pub fn observe(&self, observer: CallObserver) {
-        // A second one would be told nothing.
+        // A second observer is ignored.
         let _ = self.observer.set(observer);
     }
 
-    /// Tells the observer of a call that is applied, and notes the call.
+    /// Records an applied call and notifies the observer.
     pub fn applied(&self, took: Duration, at: CallOrigin, call: Call, called: Option<CallReport>) {
         if let Some(observer) = self.observer.get() {
             observer(&call, took, called.as_ref().map(|called| called.fuel));
@@ -51,8 +51,8 @@ impl CallRecorder {
         self.note(took, at, (call.component, call.function), called);
     }
 
-    /// Notes a call, unless it was a repeat or was not begun. `of` is the component and the function as
-    /// the caller named them.
+    /// Records a call, unless it was a duplicate or never started. `of` is the component and
+    /// function that the caller specified.
     pub fn note(
         &self,
         took: Duration,
@@ -82,17 +82,17 @@ impl CallRecorder {
         lock(&self.notes).note(request, note, &called, micros);
     }
 
-    /// Returns the notes after an entry; of one name or component if wanted.
+    /// Returns the call records after an entry, optionally filtered by alias or component.
     pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
         lock(&self.notes).after(after, of)
     }
 
-    /// Returns the note of the call that a request made.
+    /// Returns the call record for a request.
     pub fn note_of(&self, request: &RequestId) -> Option<CallNote> {
         lock(&self.notes).of_request(request)
     }
 
-    /// Returns figures of each function.
+    /// Returns per-function statistics.
     pub fn statistics(&self) -> Vec<FunctionStatistics> {
         lock(&self.notes).statistics()
     }

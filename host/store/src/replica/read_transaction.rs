@@ -1,8 +1,8 @@
 //! A read of a shard's state as of one batch: a transaction on the file, and the memtables over it.
 //!
-//! Promises one revision: the memtables are taken after the transaction began. They fit if no flush
-//! ended in between, because then they hold everything after the entry that the file reaches. Survives
-//! the installation of a snapshot: the next transaction uses the new file.
+//! Guarantees that all reads see one revision. The memtables are captured after the transaction
+//! begins. If no flush completed in between, they hold everything after the file's last entry.
+//! After a snapshot is installed, the next transaction uses the new file.
 
 use std::sync::Mutex;
 
@@ -26,7 +26,7 @@ pub struct ReadTransaction {
 }
 
 impl ReadTransaction {
-    /// Begins to read the live state, on a connection that is `kept` for its file, or a new one.
+    /// Begins a read of the live state, reusing the `kept` connection if it matches the file.
     pub fn begin(
         live: &Mutex<LiveState>,
         kept: impl Fn(&StateFile) -> Option<Connection>,
@@ -34,11 +34,11 @@ impl ReadTransaction {
         let file = lock(live).file.clone();
         let begun = begin_on(&file, kept(&file));
         let live = lock(live);
-        // The file may have been replaced before the transaction began. Then its write-ahead log
-        // may be gone already, and the transaction shows the past.
+        // The file may have been replaced before the transaction began. Its WAL may then already be
+        // deleted, and the transaction would see stale data.
         let (file, db) = match begun {
             Ok((db, reached)) if live.file == file && reached >= live.flushed() => (file, db),
-            // Once more, while nothing can change.
+            // Retry with concurrent changes blocked.
             _ => {
                 let file = live.file.clone();
                 let begun = begin_on(&file, kept(&file));
@@ -55,12 +55,12 @@ impl ReadTransaction {
         OverlayView { batch: None, memtables: &self.memtables, db: &self.db }
     }
 
-    /// Returns the numbers of the state as of the transaction.
+    /// Returns the state header as of the transaction.
     pub fn header(&self) -> Header {
         self.header
     }
 
-    /// Returns the connection, which reads the file alone.
+    /// Returns the connection, which reads only the file.
     pub fn db(&self) -> &Connection {
         &self.db
     }

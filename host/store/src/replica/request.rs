@@ -12,29 +12,29 @@ use crate::types::{EncodedOutcomes, LogId, StoredMembership, TypeConfig};
 pub enum ApplyRequest {
     Apply {
         entries: Vec<EntryResponder<TypeConfig>>,
-        /// Takes the replies of each batch, so that another task wakes the many tasks that wait for one
-        /// batch: to wake a task from the worker's thread costs more.
+        /// Receives each batch's replies. A separate task wakes the waiting tasks, because waking
+        /// them from the worker's thread is more expensive.
         replies: mpsc::UnboundedSender<Vec<EntryReply>>,
         done: CompletionSender,
     },
     /// Writes everything applied to the file.
     Flush { done: CompletionSender },
-    /// Gives room on the disk back, unless the file is needed for something else.
-    Tidy { done: CompletionSender },
-    /// Replaces the state by that of a snapshot.
+    /// Reclaims disk space, unless the file is busy.
+    Vacuum { done: CompletionSender },
+    /// Replaces the state with a snapshot.
     Install { snapshot: Snapshot, done: CompletionSender },
-    /// Looks at the state between two batches, with the parts that live in memory.
+    /// Inspects the state, including its in-memory parts, between two batches.
     Inspect(Inspection),
-    /// Does the same, and applies nothing more until the receiver that the inspection returns has ended.
+    /// Like `Inspect`, but pauses apply until the returned receiver resolves.
     Hold(HeldInspection),
     /// Returns the last applied entry and the members.
     Applied { done: oneshot::Sender<(Option<LogId>, StoredMembership)> },
 }
 
-/// A look at the state; it sends its answer itself.
+/// A closure that inspects the state and sends its own reply.
 pub type Inspection = Box<dyn FnOnce(&BufferedState) + Send>;
 
-/// A look at the state that may hold apply back: the worker waits for the end of the receiver.
+/// An inspection that can pause apply: the worker waits for the returned receiver.
 pub type HeldInspection = Box<dyn FnOnce(&BufferedState) -> Option<oneshot::Receiver<()>> + Send>;
 
 /// The outcome of an entry, and the responder of the task that waits for it.

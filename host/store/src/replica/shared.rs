@@ -1,6 +1,7 @@
 //! The parts of a replica's state that apply, readers and snapshots share, in one structure.
 //!
-//! Promises that the first failure is remembered: after it the replica applies and answers nothing.
+//! Guarantees that the first failure is recorded. A failed replica stops applying entries and
+//! serving reads.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -30,24 +31,25 @@ pub struct Shared {
     pub snapshot_due: SnapshotDue,
     pub confirmation: Confirmation,
     pub live: Arc<Mutex<LiveState>>,
-    /// Held while a snapshot is copied from the state's file, and while the state moves to another file.
+    /// Held while a snapshot is copied from the state's file, and while the state moves to another
+    /// file.
     pub copying: Arc<tokio::sync::Mutex<()>>,
-    /// Connections for the next reads, each with the number of its file.
+    /// Idle read connections, each with its file number.
     idle: Mutex<Vec<(u64, Connection)>>,
     pub calls: CallRecorder,
-    /// Entries that were applied since the start and were not the first of their pack.
-    pub packed: AtomicU64,
-    /// Microseconds that each flush took.
+    /// The number of entries applied since startup that were not first in their batch.
+    pub batched: AtomicU64,
+    /// Flush durations, in microseconds.
     pub flush_times: Mutex<Histogram>,
-    /// Microseconds that the copy for each snapshot took.
+    /// Snapshot copy durations, in microseconds.
     pub snapshot_times: Mutex<Histogram>,
     pub verifications: Verifications,
-    /// Told after each batch. One task at a time waits for it.
+    /// Notified after each batch. At most one task waits on it.
     pub changed: Notify,
 }
 
 impl Shared {
-    /// Makes the shared parts of a replica that was just opened.
+    /// Creates the shared state for a newly opened replica.
     pub fn new(
         dir: PathBuf,
         owner: Owner,
@@ -67,7 +69,7 @@ impl Shared {
             copying,
             idle,
             calls,
-            packed: AtomicU64::new(0),
+            batched: AtomicU64::new(0),
             flush_times: Mutex::default(),
             snapshot_times: Mutex::default(),
             verifications,
@@ -75,7 +77,7 @@ impl Shared {
         }
     }
 
-    /// Remembers why the replica stops, if this is the first failure.
+    /// Records the error that stops the replica, unless one is already recorded.
     pub fn fail(&self, error: &dyn std::error::Error) {
         let reason = chain(error);
         tracing::error!("{} stops: {reason}", self.owner.shard);
@@ -87,15 +89,15 @@ impl Shared {
         lock(&self.live).status.failed.clone()
     }
 
-    /// Returns the bytes of the state's file and of its write-ahead log.
+    /// Returns the combined size of the state file and its WAL, in bytes.
     pub fn file_bytes(&self) -> u64 {
         let path = lock(&self.live).file.path.clone();
         let log = files::with_suffix(&path, "-wal");
-        // A file that cannot be asked, or is being replaced, counts as empty: it is only a figure.
+        // This is only a metric, so a file that is inaccessible or being replaced counts as empty.
         [path, log].iter().filter_map(|path| Some(std::fs::metadata(path).ok()?.len())).sum()
     }
 
-    /// Returns the bytes that the stored rows take in the state's file, whole pages counted.
+    /// Returns the size of the used pages in the state file, in bytes.
     pub fn used_bytes(&self) -> u64 {
         lock(&self.live).page_bytes.0
     }
@@ -105,12 +107,12 @@ impl Shared {
         ReadTransaction::begin(&self.live, |file| self.take_idle(file.number))
     }
 
-    /// Begins to read the live state, on a connection of its own.
+    /// Begins a read of the live state on a dedicated connection.
     pub fn begin_read_apart(&self) -> Result<ReadTransaction, HostError> {
         ReadTransaction::begin(&self.live, |_| None)
     }
 
-    /// Ends a read, and keeps its connection for the next one, unless the state has another file now.
+    /// Ends a read and keeps the connection for reuse, unless the state file has been replaced.
     pub fn end_read(&self, transaction: ReadTransaction) -> Result<(), HostError> {
         let (number, db) = transaction.end()?;
         let live = lock(&self.live);

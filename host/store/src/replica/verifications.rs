@@ -1,6 +1,7 @@
-//! The hashes of a shard's state that were asked for last, and how far each is.
+//! The most recent requests to hash a shard's state, and their progress.
 //!
-//! Promises bounded memory: the oldest request gives way. Leaves out the hashing (`apply/verifier.rs`).
+//! Guarantees bounded memory by evicting the oldest request. Out of scope: hashing
+//! (`apply/verifier.rs`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use aspen_core::state::{Header, Resident, Verification};
 use super::read_transaction::ReadTransaction;
 use crate::sync::lock;
 
-/// One hash that was asked for.
+/// A request to hash the state.
 pub struct RequestedVerification {
     index: LogIndex,
     progress: Mutex<Verification>,
@@ -40,7 +41,7 @@ impl RequestedVerification {
         *lock(&self.task) = Some(task);
     }
 
-    /// Notes how far the hash is.
+    /// Records the hashing progress.
     pub fn set(&self, progress: Verification) {
         *lock(&self.progress) = progress;
     }
@@ -52,8 +53,8 @@ impl RequestedVerification {
 }
 
 impl Verifications {
-    /// Notes a request for the hash as of entry `index`, of a state that has `keys` keys then; the oldest
-    /// request gives way.
+    /// Registers a request to hash the state as of entry `index`, when it has `keys` keys. Evicts
+    /// the oldest request if necessary.
     pub fn begin(&self, index: LogIndex, keys: u64) -> Arc<RequestedVerification> {
         let progress = Mutex::new(Verification::Running { keys: 0, of: keys });
         let (task, is_wanted) = (Mutex::default(), AtomicBool::new(true));
@@ -68,19 +69,19 @@ impl Verifications {
         begun
     }
 
-    /// Returns how far the hash as of an entry is, if the request is known.
+    /// Returns the progress of the verification at an entry, if the request is known.
     pub fn find(&self, index: LogIndex) -> Option<Verification> {
         let all = lock(&self.0);
         let found = all.iter().find(|verification| verification.index == index)?;
         Some(lock(&found.progress).clone())
     }
 
-    /// Gives up all requests: no client will ask any more.
+    /// Abandons all requests, because no client will poll for them again.
     pub fn give_up(&self) {
         lock(&self.0).drain(..).for_each(|one| one.is_wanted.store(false, Ordering::Relaxed));
     }
 
-    /// Returns the oldest request whose state nobody has taken yet.
+    /// Returns the oldest request that has not been started.
     pub fn next(&self) -> Option<(Arc<RequestedVerification>, VerificationTask)> {
         let all = lock(&self.0);
         all.iter().find_map(|one| Some((one.clone(), lock(&one.task).take()?)))

@@ -1,11 +1,11 @@
-//! The pools whose threads the workers of the whole process share.
+//! Process-wide thread pools for workers.
 //!
-//! A node has hundreds of shards, and most of them have nothing to do. So their workers take turns on
-//! threads whose number is bounded by the cores. Leaves out the threads (`pool_threads.rs`): the
-//! simulation has none.
+//! A node has hundreds of shards, most of them idle, so their workers share a pool sized by the
+//! core count. Out of scope: the threads themselves (`pool_threads.rs`), which do not exist in
+//! simulation.
 
-/// Threads that workers share. A worker of the apply pool may wait for one of the flush pool;
-/// no other worker may wait for a worker of a pool.
+/// A thread pool for workers. An apply worker may wait for a flush worker; no other worker may wait
+/// for a pooled worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
     /// Applies entries.

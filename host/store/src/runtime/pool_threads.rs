@@ -1,12 +1,11 @@
 //! The threads of each pool.
 //!
-//! For all shards of the process, workers that apply share [`POOL_THREADS_PER_CORE`] threads per core,
-//! workers that flush as many others, and functions in the background as many again. A worker has at most
-//! one batch of a shard at a time and then gives its thread back. Only apply may wait for a flush, so
-//! workers cannot wait for each other in a circle.
+//! The apply, flush and background pools each have [`POOL_THREADS_PER_CORE`] threads per core,
+//! shared by all shards in the process. A worker processes at most one batch and then yields its
+//! thread. The only permitted wait is apply waiting for a flush, so workers cannot deadlock.
 //!
-//! Promises that a pool starts its threads once, when they are first needed; they stay until the process
-//! ends. Leaves out how a thread runs many workers (`threads.rs`) and how a worker ends (`worker.rs`).
+//! Guarantees that a pool starts its threads once, on first use. They run until the process exits.
+//! Out of scope: scheduling workers on threads (`threads.rs`) and worker shutdown (`worker.rs`).
 
 use std::cell::Cell;
 use std::future::Future;
@@ -28,12 +27,12 @@ thread_local! {
 }
 
 impl Pool {
-    /// Returns the pool of the thread that calls.
+    /// Returns the calling thread's pool.
     pub fn current() -> Option<Pool> {
         POOL.get()
     }
 
-    /// Drives `future` to its end on the threads of the pool.
+    /// Drives `future` to completion on the pool.
     pub fn drive(self, future: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
         let mut threads = lock(self.threads());
         let threads = match &mut *threads {
@@ -44,7 +43,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Returns the pool's threads, which exist once they were needed.
+    /// Returns the pool's lazily started threads.
     fn threads(self) -> &'static Mutex<Option<Arc<Threads>>> {
         static APPLY: Mutex<Option<Arc<Threads>>> = Mutex::new(None);
         static FLUSH: Mutex<Option<Arc<Threads>>> = Mutex::new(None);

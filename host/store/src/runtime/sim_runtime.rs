@@ -1,8 +1,8 @@
 //! openraft's runtime in the simulation: madsim's executor, clock and random numbers.
 //!
-//! Promises that the seed alone decides a run. Where a borrowed part draws random numbers of its own
-//! (tokio's watch channel wakes in random order), a part of Aspen replaces it (`sim_watch.rs`).
-//! openraft's suite for runtimes passes on it.
+//! Guarantees that the seed fully determines a run. Third-party code with its own randomness is
+//! replaced: tokio's watch channel wakes receivers in random order (see `sim_watch.rs`). Passes
+//! openraft's runtime test suite.
 
 use std::fmt;
 use std::future::Future;
@@ -17,7 +17,7 @@ use rand::rngs::SmallRng;
 
 use super::sim_watch::SimWatch;
 
-/// The simulation as a runtime.
+/// The simulated runtime.
 pub struct SimRuntime {
     runtime: madsim::runtime::Runtime,
 }
@@ -28,7 +28,7 @@ impl fmt::Debug for SimRuntime {
     }
 }
 
-/// The deadline passed before the end of the future.
+/// The deadline passed before the future completed.
 #[derive(Debug)]
 pub struct Elapsed;
 
@@ -38,7 +38,7 @@ impl fmt::Display for Elapsed {
     }
 }
 
-/// A future with a deadline. madsim has one too, but its type has no name.
+/// A future with a deadline. madsim's equivalent has an unnameable type.
 pub struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: Pin<Box<madsim::time::Sleep>>,
@@ -65,7 +65,7 @@ impl AsyncRuntime for SimRuntime {
     type JoinError = madsim::task::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = madsim::task::JoinHandle<T>;
     type Sleep = madsim::time::Sleep;
-    // madsim answers the system's clock calls with simulated time.
+    // madsim intercepts system clock calls and returns simulated time.
     type Instant = std::time::Instant;
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
@@ -125,7 +125,8 @@ impl AsyncRuntime for SimRuntime {
         self.runtime.block_on(future)
     }
 
-    /// Does the work at once: the simulation has no other threads, and blocking takes no simulated time.
+    /// Runs the work inline: the simulation has no other threads, and blocking takes no simulated
+    /// time.
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = Result<T, io::Error>> + Send
     where
         F: FnOnce() -> T + Send + 'static,
@@ -135,12 +136,12 @@ impl AsyncRuntime for SimRuntime {
     }
 }
 
-/// The delay of a disk: simulated time that passes before each commit of a log.
+/// Simulated disk latency, added before each log commit.
 #[derive(Clone, Debug, Default)]
 pub struct Delay(std::sync::Arc<std::sync::atomic::AtomicU64>);
 
 impl Delay {
-    /// Sets the delay from now on.
+    /// Sets the delay for subsequent commits.
     pub fn set(&self, delay: Duration) {
         self.0.store(delay.as_micros() as u64, std::sync::atomic::Ordering::Relaxed);
     }

@@ -1,6 +1,6 @@
 //! A watch channel that wakes its receivers in the order in which they began to wait.
 //!
-//! tokio's picks one of eight queues with random numbers that no seed controls, so two runs of one
+//! tokio's channel picks one of eight queues using unseeded randomness, so two runs with the same
 //! seed would differ.
 
 use std::ops::Deref;
@@ -90,7 +90,7 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// A receiver that has seen version `seen`, or the present one.
+    /// Creates a receiver that has seen version `seen` (by default, the current version).
     fn new(channel: &Arc<Channel<T>>, seen: Option<u64>) -> Self {
         let mut ends = channel.ends();
         ends.receivers += 1;

@@ -1,11 +1,12 @@
-//! A few threads that many workers share: each worker is a future, which runs on any of them.
+//! A small thread pool shared by many workers. Each worker is a future that can run on any thread.
 //!
-//! Promises that workers run in the order in which they were woken, that waking a worker wakes one thread
-//! at most, the one that went to sleep last, and that a worker's panic ends that worker alone. A
-//! thread of tokio that found work wakes a second one to look for more, which costs an embedded node
-//! more than the wake-up itself.
+//! Guarantees that workers run in wakeup order, that waking a worker wakes at most one thread (the
+//! most recently parked), and that a panic terminates only that worker. By contrast, a tokio thread
+//! that finds work wakes a second thread to search for more, which costs an embedded node more than
+//! the wakeup itself.
 //!
-//! Leaves out timers, sockets and stealing: a worker waits for channels, and there are few threads.
+//! Out of scope: timers, sockets and work stealing. Workers wait on channels, and the pool is
+//! small.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,20 +19,20 @@ use async_task::Runnable;
 
 use crate::sync::lock;
 
-/// The threads, and the workers that wait for one.
+/// The threads and their run queue.
 #[derive(Debug, Default)]
 pub struct Threads(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Workers that were woken, the first one first.
+    /// Runnable workers, in wakeup order.
     woken: VecDeque<Runnable>,
-    /// Threads with nothing to do, the last one last.
+    /// Idle threads, in the order they were parked.
     asleep: Vec<Thread>,
 }
 
 impl Threads {
-    /// Starts threads of this name; each calls `begin` first. They stay until the process ends.
+    /// Starts named threads, each of which calls `begin` first. They run until the process exits.
     pub fn start(
         name: &str,
         threads: usize,
@@ -72,7 +73,7 @@ impl Threads {
         let this = thread::current();
         loop {
             let mut state = lock(&self.0);
-            // A thread may also wake by itself.
+            // Wakeups can be spurious.
             state.asleep.retain(|thread| thread.id() != this.id());
             let Some(runnable) = state.woken.pop_front() else {
                 state.asleep.push(this.clone());
@@ -81,7 +82,7 @@ impl Threads {
                 continue;
             };
             drop(state);
-            // The task that waits for the worker sees its end. Nothing of it is used after a panic.
+            // The joining task observes the exit. The worker's state is not used after a panic.
             let _ = catch_unwind(AssertUnwindSafe(|| runnable.run()));
         }
     }
@@ -103,7 +104,7 @@ mod tests {
         let threads = Threads::start("test", 2, 1 << 20, || ()).unwrap();
         threads.spawn(async { panic!("on purpose") });
         threads.spawn(async { panic!("on purpose") });
-        // Each of the two waits for the other, so both threads are still there.
+        // The workers wait for each other, which proves that both threads survived.
         let ((to_a, at_a), (to_b, at_b)) = (mpsc::channel(), mpsc::channel());
         let (done, ended) = mpsc::channel();
         let done_too = done.clone();

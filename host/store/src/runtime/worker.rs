@@ -1,10 +1,10 @@
-//! A worker: one future that does blocking work, on a thread of its own or on those of a pool.
+//! A worker is a future that does blocking work on a dedicated thread or a thread pool.
 //!
-//! A worker reads a bounded channel and does the blocking work (log transactions, apply), so that async
-//! tasks never wait for a disk. Promises that [`Worker::join`] returns after the worker's end, also if
-//! the worker panicked; and that dropping a worker waits for its end in production.
+//! A worker reads a bounded channel and does the blocking work (log transactions, apply), so that
+//! async tasks never block on disk I/O. Guarantees that [`Worker::join`] returns once the worker
+//! exits, even after a panic. In production, dropping a worker also waits for it to exit.
 //!
-//! Leaves out the threads of a pool (`pool.rs`).
+//! Out of scope: thread pools (`pool.rs`).
 
 use std::future::Future;
 use std::io;
@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 
 use super::pool::Pool;
 
-/// A running worker. In production a drop waits for the worker's end, so the owner first drops the
-/// sender of the worker's channel, or otherwise makes the worker end.
+/// A running worker. In production, dropping it blocks until the worker exits, so the owner must
+/// stop it first, usually by dropping the channel's sender.
 #[derive(Debug)]
 pub struct Worker {
     ended: Option<oneshot::Receiver<()>>,
@@ -38,8 +38,7 @@ enum WorkerThread {
 }
 
 impl Worker {
-    /// Waits until the worker has ended, without blocking the thread of the task that waits. Returns false if
-    /// the worker panicked.
+    /// Waits asynchronously for the worker to exit. Returns false if it panicked.
     pub async fn join(mut self) -> bool {
         match self.ended.take() {
             Some(ended) => ended.await.is_ok(),
@@ -48,8 +47,8 @@ impl Worker {
     }
 }
 
-/// Blocks a worker's own thread until `future` is ready or `end` has come: such a thread has no timers. Without an end
-/// the future is asked once.
+/// Blocks a dedicated worker thread, which has no timers, until `future` is ready or the deadline
+/// `end` passes. Without a deadline, the future is polled once.
 pub fn block_until<T>(end: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
     struct Unpark(thread::Thread);
     impl Wake for Unpark {
@@ -77,7 +76,7 @@ pub fn spawn_worker(
     let thread = thread::Builder::new().name(name.to_string()).stack_size(stack_bytes);
     let thread = thread.spawn(move || {
         futures::executor::block_on(future);
-        // Nobody may wait.
+        // The receiver may have been dropped.
         let _ = running.send(());
     })?;
     Ok(Worker { ended: Some(ended), thread: WorkerThread::Own(thread.thread().id()) })

@@ -1,12 +1,12 @@
-//! The wait of a new snapshot until other replicas have computed the same.
+//! Holds back a new snapshot until other replicas confirm its state.
 //!
 //! ```text
-//! copied, on disk --> a majority has the same digest at its last entry, or later --> current
+//! copied, on disk --> a quorum has the same digest at its last entry, or later --> current
 //! ```
 //!
-//! Until then the snapshot before it stays the current one, and the log keeps all entries since. So a
-//! replica that lags applies them itself, and no replica receives a state that only its leader computed.
-//! Leaves out the comparison of digests (`aspen-node`).
+//! Until then, the previous snapshot remains current and the log retains all later entries. A
+//! lagging replica therefore applies them itself, and never receives a state that only the leader
+//! computed. Out of scope: comparing digests (`aspen-node`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,34 +16,34 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub struct Confirmation {
     upto: AtomicU64,
-    /// One snapshot at a time waits.
-    told: Notify,
+    /// At most one snapshot waits at a time.
+    reported: Notify,
 }
 
 impl Default for Confirmation {
-    /// Everything counts as confirmed: there are no other replicas to ask.
+    /// Treats everything as confirmed, because there are no other replicas.
     fn default() -> Self {
-        Self { upto: AtomicU64::new(u64::MAX), told: Notify::new() }
+        Self { upto: AtomicU64::new(u64::MAX), reported: Notify::new() }
     }
 }
 
 impl Confirmation {
-    /// Counts nothing as confirmed, until [`Self::confirm`] says so.
+    /// Treats the state as unconfirmed until [`Self::confirm`] is called.
     pub fn begin(&self) {
         self.upto.store(0, Ordering::Relaxed);
     }
 
-    /// Notes that the state was right after entry `index`.
+    /// Records that the state as of entry `index` is confirmed.
     pub fn confirm(&self, index: u64) {
         if self.upto.fetch_max(index, Ordering::Relaxed) < index {
-            self.told.notify_one();
+            self.reported.notify_one();
         }
     }
 
     /// Waits until the state after entry `index` is confirmed.
     pub async fn of(&self, index: u64) {
         while self.upto.load(Ordering::Relaxed) < index {
-            self.told.notified().await;
+            self.reported.notified().await;
         }
     }
 }

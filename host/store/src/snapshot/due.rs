@@ -1,28 +1,31 @@
-//! The decision whether a snapshot is worth its cost.
+//! Decides whether a snapshot is worth its cost.
 //!
-//! A snapshot copies the whole state, and Raft asks for one every n entries. Of a large state that would
-//! write far more than its clients do: a state of 1 GB with 5,000 small writes a second would be
-//! copied every 20 seconds, and a change log with it. So the snapshot of a large state waits until the log has grown by the
-//! state's size (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 5.1.2). Promises that the snapshots of a large
-//! state that nobody needs write no more bytes than are appended to the log. Leaves out the counting of entries, which openraft
-//! does, and the bounds of the log: for those the node wants a snapshot sooner (`aspen-node`).
+//! A snapshot copies the whole state, and Raft requests one every n entries. For a large state,
+//! this causes heavy write amplification: a 1 GB state with 5,000 small writes per second would be
+//! copied every 20 seconds, along with its change log. Snapshots of a large state are therefore
+//! deferred until the log has grown by the state's size (Ongaro, "Consensus: Bridging Theory and
+//! Practice", 2014, section 5.1.2). Guarantees that unforced snapshots of a large state write no
+//! more bytes than are appended to the log. Out of scope: counting entries (openraft) and log size
+//! limits, which the node enforces by forcing a snapshot (`aspen-node`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::files::note_backlog;
 use crate::limits::SMALL_STATE_BYTES;
 
-/// The reasons for the next snapshot of one shard.
+/// Tracks when a shard's next snapshot is due.
 #[derive(Debug, Default)]
 pub struct SnapshotDue {
-    /// Bytes of the entries applied since the last snapshot; those before a restart are not counted.
+    /// Bytes of the entries applied since the last snapshot; those before a restart are not
+    /// counted.
     log_bytes: AtomicU64,
     wanted: AtomicBool,
     is_copying: AtomicBool,
 }
 
 impl SnapshotDue {
-    /// Counts applied entries of this size. While a snapshot is copied they are its backlog: the log grows by them.
+    /// Adds the size of newly applied entries. During a snapshot copy they count as backlog,
+    /// because they grow the log.
     pub fn applied(&self, bytes: u64) {
         if self.is_copying.load(Ordering::Relaxed) {
             note_backlog(bytes as usize);
@@ -30,30 +33,30 @@ impl SnapshotDue {
         self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Asks for a snapshot at any cost: the next one that Raft asks for is made.
+    /// Forces the next snapshot that Raft requests, regardless of cost.
     pub fn want(&self) {
         self.wanted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns true if a snapshot of a state of this size shall be made now.
+    /// Returns true if a state of this size is due for a snapshot.
     pub fn take(&self, state_bytes: u64) -> bool {
         let wanted = self.wanted.swap(false, Ordering::Relaxed);
         let log_bytes = self.log_bytes.load(Ordering::Relaxed);
         wanted || state_bytes <= SMALL_STATE_BYTES || log_bytes >= state_bytes
     }
 
-    /// Returns the counted bytes that a snapshot which begins now contains, for [`Self::made`].
+    /// Returns the log bytes covered by a snapshot that starts now, to pass to [`Self::made`].
     pub fn begun(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Notes that the copy of the state to a snapshot begins, or has ended.
+    /// Records whether a snapshot copy is in progress.
     pub fn set_copying(&self, is_copying: bool) {
         self.is_copying.store(is_copying, Ordering::Relaxed);
     }
 
-    /// Notes that the snapshot is complete which began with `begun` counted bytes. A caller that asked for one
-    /// meanwhile asks again, if this one is not enough.
+    /// Records completion of the snapshot that covers `begun` log bytes. A caller that requested a
+    /// snapshot in the meantime must retry if this one is too old.
     pub fn made(&self, begun: u64) {
         self.wanted.store(false, Ordering::Relaxed);
         let left = |bytes: u64| Some(bytes.saturating_sub(begun));

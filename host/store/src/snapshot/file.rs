@@ -1,7 +1,7 @@
-//! The file of a snapshot.
+//! Snapshot files.
 //!
-//! Promises that a file stays readable while it is sent, even if a newer snapshot replaces it, and that
-//! a copy has exactly the bytes that the checksum names. Leaves out the network: it asks for chunks.
+//! Guarantees that a file remains readable during a transfer, even if a newer snapshot replaces it,
+//! and that copies match the checksum. Out of scope: the network layer, which requests chunks.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -14,18 +14,18 @@ use openraft::alias;
 use sha2::{Digest, Sha256};
 use snafu::{ResultExt, ensure};
 
-use crate::error::{FileSnafu, SnapshotDamagedSnafu, StoreError};
+use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError};
 use crate::files;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, UNSYNCED_BYTES_MAX};
 use crate::types::TypeConfig;
 
-/// A snapshot's meta and its file.
+/// A snapshot's metadata and file.
 pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// A snapshot as a file: a SQLite database, complete and unchanging.
+/// A snapshot file: a complete, immutable SQLite database.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
-    /// The file's place. A newer snapshot may have replaced the file there.
+    /// The file's path. A newer snapshot may have replaced the file.
     pub path: PathBuf,
     /// Length of the file.
     pub bytes: u64,
@@ -35,16 +35,16 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens the file in `path`, which has this length and, as was once found, this checksum.
+    /// Opens the file at `path`, whose length and checksum are already known.
     pub(crate) fn open(path: &Path, bytes: u64, checksum: [u8; 32]) -> Result<Self, StoreError> {
         let what = "opening snapshot";
         let file = File::open(path).context(FileSnafu { what, path })?;
         let found = file.metadata().context(FileSnafu { what, path })?.len();
-        ensure!(found == bytes, SnapshotDamagedSnafu { path, what: "its length is wrong" });
+        ensure!(found == bytes, SnapshotCorruptSnafu { path, what: "its length is wrong" });
         Ok(Self { path: path.to_path_buf(), bytes, checksum, file: Arc::new(file) })
     }
 
-    /// Opens and syncs the file in `path`, which was just made, and reads all of it for its checksum.
+    /// Opens and syncs the newly created file at `path`, and computes its checksum.
     pub(crate) fn seal(path: &Path) -> Result<Self, StoreError> {
         let what = "reading snapshot";
         let file = File::open(path).context(FileSnafu { what, path })?;
@@ -52,15 +52,15 @@ impl SnapshotFile {
         let bytes = file.metadata().context(FileSnafu { what, path })?.len();
         let path = path.to_path_buf();
         let mut sealed = Self { path, bytes, checksum: [0; 32], file: Arc::new(file) };
-        let _paced = files::PacedWork::begin();
+        let _throttled = files::ThrottledWork::begin();
         sealed.checksum = sealed.each_chunk(|_| {
-            files::pace();
+            files::throttle();
             Ok(())
         })?;
         Ok(sealed)
     }
 
-    /// Reads at most `bytes_max` bytes from `offset` on; none at the end.
+    /// Reads up to `bytes_max` bytes starting at `offset`. Returns an empty chunk at end of file.
     pub fn read_chunk(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
         let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut chunk = vec![0; bytes_max.min(left)];
@@ -74,7 +74,7 @@ impl SnapshotFile {
         self.expect(found)
     }
 
-    /// Copies the content to a new file `to`, synced; the checksum must be right.
+    /// Copies the content to the new file `to`, verifies the checksum and syncs the copy.
     pub(crate) fn copy_to(&self, to: &Path) -> Result<(), StoreError> {
         let context = || FileSnafu { what: "writing", path: to };
         let mut copy = File::create(to).context(context())?;
@@ -99,7 +99,7 @@ impl SnapshotFile {
 
     fn expect(&self, found: [u8; 32]) -> Result<(), StoreError> {
         let (path, what) = (&self.path, "its checksum is wrong");
-        ensure!(found == self.checksum, SnapshotDamagedSnafu { path, what });
+        ensure!(found == self.checksum, SnapshotCorruptSnafu { path, what });
         Ok(())
     }
 

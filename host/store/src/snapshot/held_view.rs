@@ -1,6 +1,7 @@
-//! The cost of the view that a snapshot holds while it is copied: the state's write-ahead log cannot be emptied meanwhile.
+//! Tracks the cost of the read view held during a snapshot copy, which blocks WAL truncation.
 //!
-//! Promises to say when the copy must rest no more. Leaves out the copy (`snapshots.rs`).
+//! Reports when the copy should no longer be throttled. Out of scope: the copy itself
+//! (`snapshots.rs`).
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -17,13 +18,14 @@ pub struct HeldView {
 }
 
 impl HeldView {
-    /// Notes the beginning of a view of the state in file `path`.
+    /// Starts tracking a view of the state file at `path`.
     pub fn of(path: &Path) -> HeldView {
         let (wal, begun) = (with_suffix(path, "-wal"), Instant::now());
         HeldView { wal_bytes_max: length(&wal) + CHECKPOINT_BYTES, wal, begun, looked: begun }
     }
 
-    /// Returns true if the view is old, or the write-ahead log has grown by a checkpoint's worth. Is cheap to call often.
+    /// Returns true if the view is old or the WAL has grown by the checkpoint threshold. This check
+    /// is cheap enough to call often.
     pub fn costs_too_much(&mut self, now: Instant) -> bool {
         if now < self.looked + SNAPSHOT_LOOK_INTERVAL {
             return false;

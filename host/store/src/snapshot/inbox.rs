@@ -1,8 +1,8 @@
-//! A snapshot for a replica that has no state: fetched from another one before Raft starts here.
+//! Receives a snapshot from a peer before Raft starts, for a replica that has no state.
 //!
-//! Promises that a fetched snapshot counts only when it is whole and on disk; then the opening of the
-//! state machine restores from it as from a snapshot that was made here. Leaves out the network, and the
-//! log, which stays as it is: see [`crate::ShardLog::fit`].
+//! Guarantees that a fetched snapshot is used only once it is complete and durable. The state
+//! machine then restores from it on open, as it would from a local snapshot. Out of scope: the
+//! network, and the log, which is left unchanged (see [`crate::ShardLog::fit`]).
 
 use std::path::Path;
 
@@ -12,11 +12,12 @@ use super::snapshots::Snapshots;
 use crate::error::StoreError;
 use crate::types::SnapshotMeta;
 
-/// The snapshots in the folder of a replica that is not open.
+/// The snapshots in the directory of a replica that is not open.
 pub struct SnapshotInbox(Snapshots);
 
 impl SnapshotInbox {
-    /// Opens folder `dir`. The state machine of this folder must stay closed until the inbox is dropped.
+    /// Opens directory `dir`. The state machine of this directory must stay closed until the inbox
+    /// is dropped.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
         Snapshots::open(dir).map(Self)
     }
@@ -26,12 +27,12 @@ impl SnapshotInbox {
         self.0.receive(bytes, checksum)
     }
 
-    /// Makes a received file the replica's snapshot, durably.
+    /// Durably adopts a received file as the replica's snapshot.
     pub fn adopt(&self, meta: SnapshotMeta, file: SnapshotFile) -> Result<(), StoreError> {
         self.0.adopt(Snapshot { meta, snapshot: file }).map(|_| ())
     }
 
-    /// Forgets the snapshot, which turned out to be of no use.
+    /// Discards an unusable snapshot.
     pub fn discard(&self) -> Result<(), StoreError> {
         self.0.discard()
     }

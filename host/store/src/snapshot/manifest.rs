@@ -1,6 +1,6 @@
 //! The manifest of the current snapshot: its file, the checksum, the last entry and the members.
 //!
-//! Promises that the manifest changes in one step, by a rename.
+//! Guarantees that the manifest is replaced atomically, by a rename.
 
 use std::path::Path;
 
@@ -26,7 +26,8 @@ struct SnapshotManifest {
     meta: SnapshotMeta,
 }
 
-/// Returns the snapshot in folder `dir`, which stays as it is. A damaged manifest counts as none.
+/// Returns the snapshot in `dir` without modifying the directory. A corrupt manifest is treated as
+/// missing.
 pub fn current(dir: &Path) -> Option<Snapshot> {
     read(dir).unwrap_or_else(|error| {
         tracing::warn!("ignoring the snapshot in {}: {error}", dir.display());
@@ -34,7 +35,7 @@ pub fn current(dir: &Path) -> Option<Snapshot> {
     })
 }
 
-/// Makes `snapshot` the one that the manifest in folder `dir` names, durably.
+/// Durably points the manifest in `dir` at `snapshot`.
 pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
     let SnapshotFile { path, bytes, checksum, .. } = &snapshot.snapshot;
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -46,7 +47,7 @@ pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
     files::publish(&new, &dir.join(NAME))
 }
 
-/// Returns the snapshot in folder `dir`, or the reason why it cannot be used.
+/// Returns the snapshot in directory `dir`, or the reason why it cannot be used.
 pub fn read(dir: &Path) -> Result<Option<Snapshot>, String> {
     let path = dir.join(NAME);
     if !path.exists() {

@@ -1,8 +1,8 @@
-//! A snapshot's file that arrives from another node, chunk by chunk.
+//! Receives a snapshot file from another node in chunks.
 //!
-//! Promises that a received file is handed on only when every byte agrees with the sender's checksum. An
-//! unfinished transfer deletes its file when it is dropped, or at the next start.
-//! Leaves out the network: it delivers chunks.
+//! Guarantees that a file is accepted only if it matches the sender's checksum. A partial file is
+//! deleted on drop or at the next startup. Out of scope: the network layer, which delivers the
+//! chunks.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use snafu::{ResultExt, ensure};
 
 use super::file::SnapshotFile;
-use crate::error::{FileSnafu, SnapshotDamagedSnafu, StoreError};
+use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError};
 use crate::files;
 use crate::limits::UNSYNCED_BYTES_MAX;
 use crate::runtime::Runtime;
@@ -48,24 +48,23 @@ impl SnapshotReceiver {
         self.bytes
     }
 
-    /// Returns whether this receives the snapshot of this length and checksum.
+    /// Returns true if the snapshot being received has this length and checksum.
     pub fn is_of(&self, bytes: u64, checksum: [u8; 32]) -> bool {
         (self.bytes, self.checksum) == (bytes, checksum)
     }
 
-    /// Adds the next chunk. A chunk that was received before is ignored: its sender did not get the
-    /// reply. After a chunk that leaves a gap, or goes beyond the announced length, the transfer has
-    /// to begin anew.
+    /// Appends the next chunk. Duplicate chunks, which follow a lost reply, are ignored. If a chunk
+    /// leaves a gap or exceeds the announced length, the transfer must restart.
     pub fn write(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
         if offset.saturating_add(chunk.len() as u64) <= self.received {
             return Ok(());
         }
         let path = &self.path;
         let what = "a chunk is missing";
-        ensure!(offset == self.received, SnapshotDamagedSnafu { path, what });
+        ensure!(offset == self.received, SnapshotCorruptSnafu { path, what });
         let received = self.received + chunk.len() as u64;
         let what = "it is longer than announced";
-        ensure!(received <= self.bytes, SnapshotDamagedSnafu { path, what });
+        ensure!(received <= self.bytes, SnapshotCorruptSnafu { path, what });
         if let Some(file) = &mut self.file {
             file.write_all(chunk).context(FileSnafu { what: "writing", path })?;
         }
@@ -74,8 +73,8 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Waits until all received bytes but a few are on disk. Without these waits the whole file would
-    /// go to the disk at the end.
+    /// Waits until almost all received bytes are on disk. This avoids writing the whole file in one
+    /// burst at the end.
     pub async fn settle(&mut self) -> Result<(), StoreError> {
         if self.received - self.synced >= UNSYNCED_BYTES_MAX {
             self.sync().await?;
@@ -90,14 +89,15 @@ impl SnapshotReceiver {
         synced.context(FileSnafu { what: "syncing", path: &self.path })?
     }
 
-    /// Returns the received file, synced, if it is the announced one. Deletes it otherwise.
+    /// Syncs and returns the file if it matches the announced length and checksum. Otherwise
+    /// deletes it.
     pub async fn finish(mut self) -> Result<SnapshotFile, StoreError> {
         let path = self.path.clone();
         let what = "it is shorter than announced";
-        ensure!(self.received == self.bytes, SnapshotDamagedSnafu { path, what });
+        ensure!(self.received == self.bytes, SnapshotCorruptSnafu { path, what });
         let found: [u8; 32] = std::mem::take(&mut self.hash).finalize().into();
         let what = "its checksum is wrong";
-        ensure!(found == self.checksum, SnapshotDamagedSnafu { path, what });
+        ensure!(found == self.checksum, SnapshotCorruptSnafu { path, what });
         self.sync().await?;
         let file = SnapshotFile::open(&path, self.bytes, self.checksum)?;
         self.file = None;
@@ -107,8 +107,8 @@ impl SnapshotReceiver {
 
 impl Drop for SnapshotReceiver {
     fn drop(&mut self) {
-        // After `finish` the file belongs to the caller of `finish`. A file that cannot be deleted here
-        // is deleted at the next start.
+        // After `finish` the file belongs to the caller of `finish`. A file that cannot be deleted
+        // here is deleted at the next start.
         if self.file.take().is_some() {
             let _: Result<(), StoreError> = files::remove(&self.path);
         }

@@ -7,9 +7,9 @@
 //! incoming-9.db      one being received: likewise
 //! ```
 //!
-//! Promises that the manifest changes in one step (rename), only after the file is on disk, so at most
-//! one snapshot is current and it is complete. Leaves out when snapshots are made (openraft's policy,
-//! and `due.rs`) and the rebuilding of a lost state from one (`recovery`).
+//! Guarantees that the manifest is replaced atomically, and only after the file is durable, so at
+//! most one snapshot is current and it is complete. Out of scope: snapshot scheduling (openraft's
+//! policy and `due.rs`) and rebuilding lost state (`recovery`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -28,7 +28,7 @@ use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
 use crate::sync::lock;
 use crate::types::{LogId, SnapshotMeta};
 
-/// The snapshots in a shard's folder.
+/// The snapshots in a shard's directory.
 pub struct Snapshots {
     dir: PathBuf,
     inner: Mutex<Inner>,
@@ -40,8 +40,8 @@ struct Inner {
 }
 
 impl Snapshots {
-    /// Finds the current snapshot in `dir` and deletes the leftovers of interrupted work. A damaged
-    /// manifest counts as none.
+    /// Finds the current snapshot in `dir` and deletes files left by interrupted operations. A
+    /// corrupt manifest is treated as missing.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
         let current = manifest::current(dir);
         let keep = current.as_ref().and_then(|snapshot| snapshot.snapshot.path.file_name());
@@ -68,27 +68,29 @@ impl Snapshots {
         lock(&self.inner).current.as_ref().and_then(|snapshot| snapshot.meta.last_log_id)
     }
 
-    /// Forgets the current snapshot, which turned out to be damaged.
+    /// Discards the current snapshot after it was found to be corrupt.
     pub fn discard(&self) -> Result<(), StoreError> {
-        let damaged = lock(&self.inner).current.take();
+        let corrupt = lock(&self.inner).current.take();
         files::remove(&self.dir.join(NAME))?;
-        damaged.map_or(Ok(()), |snapshot| files::remove(&snapshot.snapshot.path))
+        corrupt.map_or(Ok(()), |snapshot| files::remove(&snapshot.snapshot.path))
     }
 
-    /// Copies the state in file `from` as of now, while a flush may go on writing to it. The copy is
-    /// complete and synced, but not yet the current snapshot.
+    /// Takes a consistent copy of the state file `from` without blocking flushes. The copy is
+    /// complete and synced, but is not yet the current snapshot.
     pub fn build(&self, from: &Path) -> Result<Snapshot, StoreError> {
         let path = self.fresh("snapshot");
         let vacuum = || -> Result<SnapshotMeta, StateFileError> {
             let mut db = state::open_read_only(from)?;
-            let (mut paced, mut view) = (Some(files::PacedWork::begin()), HeldView::of(from));
+            let (mut throttled, mut view) =
+                (Some(files::ThrottledWork::begin()), HeldView::of(from));
             let look = move || {
-                drop(paced.take_if(|_| view.costs_too_much(Instant::now())));
-                files::pace();
+                drop(throttled.take_if(|_| view.costs_too_much(Instant::now())));
+                files::throttle();
                 false
             };
             db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look))?;
-            // A copy in order of keys, without gaps; it also reads, and so proves, every page.
+            // This writes a compact copy in key order. It also reads, and thus validates, every
+            // page.
             db.execute("VACUUM INTO ?1", [path.to_string_lossy()])?;
             state::close(db)?;
             read_meta(&path)
@@ -98,14 +100,14 @@ impl Snapshots {
             meta.context(StateStorageSnafu { what: "copying to a snapshot", path: from })
         });
         if meta.is_err() {
-            // Half a copy on a full disk must not keep the disk full.
+            // Remove the partial copy so that a full disk does not stay full.
             files::remove(&path)?;
         }
         Ok(Snapshot { meta: meta?, snapshot: SnapshotFile::seal(&path)? })
     }
 
-    /// Makes `snapshot` the current one, durably, unless the current one is newer; returns the current
-    /// one. A file in this folder is moved, another one copied.
+    /// Durably makes `snapshot` current, unless the current one is newer, and returns the current
+    /// snapshot. The file is moved if it is in this directory, and copied otherwise.
     pub fn adopt(&self, snapshot: Snapshot) -> Result<Snapshot, StoreError> {
         let Snapshot { meta, snapshot: file } = snapshot;
         let target = self.fresh("snapshot");
@@ -122,7 +124,7 @@ impl Snapshots {
             true => files::publish(&file.path, &target)?,
             false => {
                 file.copy_to(&target)?;
-                files::sync_folder(&target)?;
+                files::sync_directory(&target)?;
             }
         }
         let file = file.moved_to(target);

@@ -1,19 +1,19 @@
-//! The change sets in the file: rows of some tens of KiB, in order of revisions.
+//! Change sets on disk, stored in revision order in rows of a few tens of KiB.
 //!
-//! Each row has the latest time up to its end, so that these times never fall, although those of the change sets may.
-//! Promises that a damaged row is found when it is read. Leaves out which change sets are kept
-//! (`aspen_core::state::ChangeLog`) and those that no flush has written yet (`memtable/change_tail.rs`).
+//! Each row stores the highest timestamp so far, so row timestamps are monotonic even if change set
+//! timestamps are not. Guarantees that a corrupt row is detected on read. Out of scope: retention
+//! (`aspen_core::state::ChangeLog`) and unflushed change sets (`memtable/change_tail.rs`).
 
 use std::sync::Arc;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::codec::decode;
-use aspen_core::defect::{Defect, is_planted};
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::view::HostError;
 use rusqlite::{Connection, OptionalExtension, Row};
 
-use super::checksum::{compare, damaged, sum};
+use super::checksum::{compare, corrupt, sum};
 use crate::limits::{CHANGE_ROW_BYTES, FORGOTTEN_CHANGE_ROWS_MAX};
 use crate::memtable::ChangeBatch;
 
@@ -46,18 +46,18 @@ fn write(db: &Connection, row: &[&ChangeBatch], latest: Timestamp) -> Result<(),
     statement.execute((revision.cast_signed(), time.cast_signed(), sum, &sets[..])).map(|_| ())
 }
 
-/// Removes the oldest rows whose change sets are all of revisions up to `horizon`, up to a number that takes some
-/// tens of milliseconds: apply may wait for the flush.
+/// Removes the oldest rows that contain only revisions up to `horizon`. The row count is capped to
+/// take a few tens of milliseconds, because apply may be waiting for the flush.
 pub fn forget(db: &Connection, horizon: Revision) -> Result<(), rusqlite::Error> {
     let horizon =
-        if is_planted(Defect::PruneEarly) { Revision::new(horizon.get() + 100) } else { horizon };
+        if is_injected(Bug::PruneEarly) { Revision::new(horizon.get() + 100) } else { horizon };
     let sql = "DELETE FROM changes WHERE last IN
         (SELECT last FROM changes WHERE last <= ?1 ORDER BY last LIMIT ?2)";
     let mut statement = db.prepare_cached(sql)?;
     statement.execute((horizon.get().cast_signed(), FORGOTTEN_CHANGE_ROWS_MAX)).map(|_| ())
 }
 
-/// Returns the first revision whose time is after `time`, if one is here.
+/// Returns the first stored revision with a timestamp after `time`, if any.
 pub fn first_after(db: &Connection, time: Timestamp) -> Result<Option<Revision>, HostError> {
     let find = || -> Result<Option<i64>, rusqlite::Error> {
         let sql = "SELECT last FROM changes WHERE time <= ?1 ORDER BY last DESC LIMIT 1";
@@ -74,8 +74,8 @@ pub fn first_after(db: &Connection, time: Timestamp) -> Result<Option<Revision>,
     Ok(first)
 }
 
-/// Calls `visit` with the change sets after `revision`, the oldest first, until it returns false. The first ones may be
-/// of earlier revisions. Returns false if `visit` ended it.
+/// Calls `visit` with the change sets after `revision`, oldest first, until it returns false. The
+/// first few may belong to earlier revisions. Returns false if `visit` stopped the scan.
 pub fn read(
     db: &Connection,
     revision: Revision,
@@ -86,7 +86,7 @@ pub fn read(
         let mut statement = db.prepare_cached(sql)?;
         let mut rows = statement.query([revision.get().cast_signed()])?;
         while let Some(row) = rows.next()? {
-            let sets: Vec<ChangeSet> = decode(content(row)?).map_err(|error| damaged(3, error))?;
+            let sets: Vec<ChangeSet> = decode(content(row)?).map_err(|error| corrupt(3, error))?;
             for set in sets {
                 if !visit(set) {
                     return Ok(false);
@@ -111,7 +111,7 @@ pub fn check(db: &Connection) -> Result<(), HostError> {
     check().map_err(|error| HostError::new("checking the change log", error))
 }
 
-/// Returns the encoded change sets of a row, if its checksum is right.
+/// Verifies a row's checksum and returns its encoded change sets.
 fn content<'a>(row: &'a Row<'_>) -> Result<&'a [u8], rusqlite::Error> {
     let numbers = [row.get::<_, i64>(0)?.cast_unsigned(), row.get::<_, i64>(1)?.cast_unsigned()];
     let sets = row.get_ref(3)?.as_blob()?;

@@ -1,4 +1,4 @@
-//! The search for damage in a whole state: after a stop that was not clean, or when somebody asks.
+//! Checks an entire state for corruption, after an unclean shutdown or on request.
 
 use std::path::Path;
 
@@ -13,7 +13,8 @@ use super::meta::{OWNER, Owner, PROGRESS, Progress, get};
 use super::schema;
 use super::view::SqliteView;
 
-/// Looks for damage in the file in `path`, which stays as it is. Returns its owner, and how far the state reaches.
+/// Checks the file at `path` for corruption without modifying it. Returns its owner and apply
+/// progress.
 pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
     let db = schema::open_read_only(path)?;
     check(&db)?;
@@ -22,7 +23,7 @@ pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
     Ok(found)
 }
 
-/// Looks for damaged pages and rows: reads the whole file.
+/// Looks for corrupt pages and rows: reads the whole file.
 pub fn check(db: &Connection) -> Result<(), StateFileError> {
     schema::check_format(db)?;
     // Also compares indexes with their tables, which a quick check does not.
@@ -37,7 +38,7 @@ pub fn check(db: &Connection) -> Result<(), StateFileError> {
     rows.and_then(|()| others()).map_err(|fault| StateFileError::of_row(&fault))
 }
 
-/// Reads every component, and so compares it with its hash.
+/// Reads every component, which verifies its hash.
 fn check_components(db: &Connection) -> Result<(), HostError> {
     let hashes = || -> Result<Vec<ComponentHash>, rusqlite::Error> {
         let mut statement = db.prepare("SELECT hash FROM component ORDER BY hash")?;

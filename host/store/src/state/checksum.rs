@@ -1,11 +1,10 @@
-//! The checksum of a row, and the numbers of a row.
+//! Row checksums and integer encoding.
 //!
-//! SQLite finds pages that make no sense, but not a value that changed on the disk. So every row has
-//! a checksum (`sum`), which is compared whenever the row is read: a replica stops rather than work
-//! with bytes that it did not write.
+//! SQLite detects malformed pages but not corrupt values. Every row therefore has a checksum
+//! (`sum`) that is verified on each read, and a replica stops rather than use corrupt data.
 //!
-//! Numbers of 64 bits are stored as SQLite's signed ones, bit by bit; no query depends on the order
-//! of one that may exceed 63 bits.
+//! Unsigned 64-bit integers are bit-cast to SQLite's signed integers. No query depends on the order
+//! of a value that may exceed 63 bits.
 
 use std::hash::Hasher;
 
@@ -14,8 +13,8 @@ use rusqlite::Row;
 use seahash::SeaHasher;
 use snafu::Snafu;
 
-/// Returns a row's checksum, as SQLite stores it: seahash over its columns in their order, first those of
-/// bytes, each with its length, then the numbers, all of 8 bytes little endian.
+/// Returns a row's checksum as stored in SQLite: seahash over the blob columns with their lengths,
+/// then the integer columns. All integers are 8 bytes, little-endian.
 pub fn sum(blobs: &[&[u8]], numbers: &[u64]) -> i64 {
     let mut hasher = SeaHasher::default();
     for blob in blobs {
@@ -42,17 +41,17 @@ pub fn alias_sum(name: &str, bytes: &[u8]) -> i64 {
 pub fn compare(row: &Row<'_>, at: usize, sum: &i64) -> Result<(), rusqlite::Error> {
     match row.get::<_, i64>(at)? == *sum {
         true => Ok(()),
-        false => Err(damaged(at, SumError)),
+        false => Err(corrupt(at, SumError)),
     }
 }
 
-/// Reads a number of 64 bits, stored bit by bit.
+/// Reads an unsigned 64-bit integer that was stored as a signed one.
 pub fn number(row: &Row<'_>, at: usize) -> Result<u64, rusqlite::Error> {
     Ok(row.get::<_, i64>(at)?.cast_unsigned())
 }
 
-/// Makes the error of a column with content that Aspen never wrote.
-pub fn damaged(
+/// Creates the error for a column with invalid content.
+pub fn corrupt(
     at: usize,
     error: impl std::error::Error + Send + Sync + 'static,
 ) -> rusqlite::Error {

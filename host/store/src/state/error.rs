@@ -1,9 +1,9 @@
-//! The reasons why a state's database cannot be used.
+//! Errors that make a state database unusable.
 //!
-//! Promises to tell damage, after which the state is rebuilt, from a machine that cannot read the file
-//! and from a file that this program must not touch.
+//! Distinguishes corruption, which triggers a rebuild, from I/O failures and from files that this
+//! binary must not modify.
 
-use aspen_core::codec::{CodecError, FORM_REMEDY};
+use aspen_core::codec::{CodecError, FORMAT_REMEDY};
 use aspen_core::view::HostError;
 use rusqlite::ErrorCode;
 use snafu::Snafu;
@@ -12,21 +12,24 @@ use snafu::Snafu;
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum StateFileError {
-    /// SQLite's answer.
+    /// SQLite returned an error.
     #[snafu(display("{source}"))]
     Sqlite { source: rusqlite::Error },
     /// SQLite returned bytes that Aspen did not write.
     #[snafu(display("{what} cannot be read"))]
     Content { what: &'static str },
-    /// Pages or rows are wrong.
+    /// Pages or rows are corrupt.
     #[snafu(display("{report}"))]
     Check { report: String },
-    /// Another version of the program wrote the file.
-    #[snafu(display("it has form {form}, this program reads form {expected}: {FORM_REMEDY}"))]
-    Form { form: i32, expected: i32 },
-    /// Another version of the program wrote a row.
-    #[snafu(display("{source}: {FORM_REMEDY}"))]
-    RowForm { source: CodecError },
+    /// A different version of Aspen wrote the file.
+    #[snafu(display(
+        "it has format {format}, this binary reads format {expected}: \
+        {FORMAT_REMEDY}"
+    ))]
+    Format { format: i32, expected: i32 },
+    /// A different version of Aspen wrote a row.
+    #[snafu(display("{source}: {FORMAT_REMEDY}"))]
+    RowFormat { source: CodecError },
 }
 
 impl From<rusqlite::Error> for StateFileError {
@@ -36,27 +39,27 @@ impl From<rusqlite::Error> for StateFileError {
 }
 
 impl StateFileError {
-    /// Makes an error of a row that could not be read: the row is wrong.
+    /// Creates a corruption error for an unreadable row.
     pub fn of_row(fault: &HostError) -> Self {
         let report = std::error::Error::source(fault).map(ToString::to_string);
         Self::Check { report: report.unwrap_or_default() }
     }
 
-    /// Returns true if the file is damaged; otherwise the machine could not read it, or must not.
-    pub fn is_damage(&self) -> bool {
+    /// Returns true if the file is corrupt, as opposed to unreadable or incompatible.
+    pub fn is_corruption(&self) -> bool {
         match self {
             Self::Content { .. } | Self::Check { .. } => true,
-            Self::Form { .. } | Self::RowForm { .. } => false,
+            Self::Format { .. } | Self::RowFormat { .. } => false,
             Self::Sqlite { source } => {
                 let code = source.sqlite_error_code();
-                let damage = [ErrorCode::DatabaseCorrupt, ErrorCode::NotADatabase];
-                // No code: a column of another type. Unknown: a table or column that is missing.
-                code.is_none_or(|code| damage.contains(&code) || code == ErrorCode::Unknown)
+                let corruption = [ErrorCode::DatabaseCorrupt, ErrorCode::NotADatabase];
+                // No code means a column type mismatch. `Unknown` means a missing table or column.
+                code.is_none_or(|code| corruption.contains(&code) || code == ErrorCode::Unknown)
             }
         }
     }
 
-    /// Makes an error of SQLite, for callers that cannot tell more.
+    /// Converts to a SQLite error, for callers that can return no other type.
     pub fn into_sqlite(self) -> rusqlite::Error {
         match self {
             Self::Sqlite { source } => source,

@@ -1,4 +1,4 @@
-//! The single values of a state: the rows of the table `meta`, which every state has.
+//! State metadata, stored in the `meta` table.
 
 use aspen_core::codec::CodecError;
 use aspen_core::ids::ShardId;
@@ -19,7 +19,7 @@ pub const OWNER: &str = "owner";
 pub const PROGRESS: &str = "progress";
 /// The row with the members as of the last applied entry.
 pub const MEMBERSHIP: &str = "membership";
-/// The row with the revision up to which tombstones are forgotten.
+/// The row with the revision up to which tombstones have been purged.
 pub const HORIZON: &str = "horizon";
 /// The row with the extent of the change log.
 pub const CHANGE_LOG: &str = "change_log";
@@ -31,7 +31,7 @@ pub struct Owner {
     pub shard: ShardId,
 }
 
-/// The numbers of a state as of its last entry; they change with every batch.
+/// The state's counters as of its last entry. They change with every batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub header: Header,
@@ -49,8 +49,8 @@ pub fn get<T: DeserializeOwned>(db: &Connection, name: &'static str) -> Result<T
     let value = statement.query_row([name], row).optional()?;
     let value = value.ok_or(StateFileError::Content { what: name })?;
     aspen_core::codec::decode(&value).map_err(|source| match source {
-        // The checksum is right: the row is as it was written.
-        CodecError::Form { .. } => StateFileError::RowForm { source },
+        // The checksum matches, so the row is not corrupt.
+        CodecError::Format { .. } => StateFileError::RowFormat { source },
         _ => StateFileError::Content { what: name },
     })
 }

@@ -1,8 +1,8 @@
 //! Writing the rows of keys, components and aliases.
 //!
-//! A large value is in a table of its own (`large`), and its row in `kv` is without it. Leaves out the
-//! transaction around the writes (`sqlite_state.rs`) and the rows that live in memory whole
-//! (`resident_store.rs`). `view.rs` reads these rows.
+//! Large values are stored in a separate table (`large`) instead of inline in `kv`. Out of scope:
+//! the enclosing transaction (`sqlite_state.rs`) and memory-resident rows (`resident_store.rs`).
+//! `view.rs` reads these rows.
 
 use aspen_core::codec::encode;
 use aspen_core::ids::{ComponentHash, Name};

@@ -1,8 +1,8 @@
-//! The resident parts of a state on disk: those that live in memory whole. They are sessions, leases,
-//! tombstones, locks, schedules, quotas, and the uploads that are under way.
+//! Persists the memory-resident state: sessions, leases, tombstones, locks, schedules, quotas and
+//! in-progress uploads.
 //!
-//! Promises that the loaded parts equal those that were stored. The lease of a key is not stored
-//! twice: the records name it. Sessions have a form of their own (`session_store.rs`).
+//! Guarantees that loading returns exactly what was stored. A key's lease is stored only in its
+//! record. Sessions have their own format (`session_store.rs`).
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ use rusqlite::{Connection, Row};
 use serde::de::DeserializeOwned;
 
 use super::change_rows;
-use super::checksum::{compare, damaged, number, sum};
+use super::checksum::{compare, corrupt, number, sum};
 use super::error::StateFileError;
 use super::meta::{self, CHANGE_LOG, HORIZON};
 use super::session_store::SessionStore;
 use super::view::SqliteView;
 
-/// The memory that is needed to store changes.
+/// The bookkeeping needed to persist changes.
 #[derive(Debug, Default)]
 pub struct ResidentStore {
     sessions: SessionStore,
@@ -159,7 +159,7 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
         compare(row, 5, &lease_sum(&image))?;
         leases.restore(image);
     }
-    // From the index, whose entries have no checksum: each is compared with its record.
+    // Index entries have no checksum, so each one is compared with its record.
     let sql = "SELECT key, lease FROM kv INDEXED BY kv_lease WHERE lease != 0 ORDER BY lease, key";
     let mut statement = db.prepare(sql)?;
     let mut rows = statement.query([])?;
@@ -174,7 +174,7 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     Ok(leases)
 }
 
-/// Writes the rows of one attempt in both tables of transactions across shards.
+/// Writes an attempt's rows to both cross-shard transaction tables.
 fn store_lock(db: &Connection, change: &LockChange) -> Result<(), rusqlite::Error> {
     let LockChange { txn, prepared, decision } = change;
     let txn = encode(txn);
@@ -283,5 +283,5 @@ fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {
 
 fn key(row: &Row<'_>) -> Result<Key, rusqlite::Error> {
     let bytes = row.get_ref(0)?.as_blob()?;
-    Key::new(Bytes::copy_from_slice(bytes)).map_err(|error| damaged(0, error))
+    Key::new(Bytes::copy_from_slice(bytes)).map_err(|error| corrupt(0, error))
 }

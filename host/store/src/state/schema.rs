@@ -1,10 +1,11 @@
 //! The SQLite database of a shard's state: its tables and its settings.
 //!
-//! Promises that a file is either a complete state of this shard or refused: files are made under
-//! another name and renamed when they are complete. No fsync happens in apply: the log is the
-//! durability, and files that must be durable are synced on purpose (see `sqlite_state.rs`).
+//! Guarantees that a file is rejected unless it holds a complete state of this shard: files are
+//! created under a temporary name and renamed when complete. Apply never calls fsync, because the
+//! log provides durability. Files that must be durable are synced explicitly (see
+//! `sqlite_state.rs`).
 //!
-//! Leaves out the content of rows: see `meta.rs`, `records.rs`, `view.rs`, `resident_store.rs`.
+//! Out of scope: row contents (`meta.rs`, `records.rs`, `view.rs`, `resident_store.rs`).
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,13 +19,13 @@ use super::meta::{CHANGE_LOG, HORIZON, MEMBERSHIP, OWNER, Owner, PROGRESS, Progr
 use crate::limits::{STATE_PAGE_CACHE_KIB, STATEMENTS_MAX};
 use crate::types::StoredMembership;
 
-/// "ASPN": tells the program `file`, and people, the kind of this database.
+/// "ASPN", which identifies the database to tools such as `file`.
 const APPLICATION_ID: i32 = 0x4153_504e;
 
-/// The form of the tables.
-const FORM: i32 = 1;
+/// The schema's format version.
+const FORMAT: i32 = 1;
 
-/// The view `record` is for reading: `kv`, with the values that are in `large` in their place.
+/// Reads use the `record` view, which joins `kv` with the values in `large`.
 const TABLES: &str = "
     CREATE TABLE kv (key BLOB PRIMARY KEY, value BLOB, version INTEGER NOT NULL,
         create_revision INTEGER NOT NULL, mod_revision INTEGER NOT NULL,
@@ -57,13 +58,13 @@ const TABLES: &str = "
     CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;
     CREATE TABLE catalog (id BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;";
 
-/// Makes a new, empty state in file `path`, which does not exist.
+/// Creates an empty state at `path`, which must not exist.
 pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
     db.execute_batch("BEGIN")?;
     db.execute_batch(TABLES)?;
     db.pragma_update(None, "application_id", APPLICATION_ID)?;
-    db.pragma_update(None, "user_version", stored_form(FORM))?;
+    db.pragma_update(None, "user_version", stored_format(FORMAT))?;
     put(&db, OWNER, owner)?;
     put(&db, PROGRESS, &Progress::default())?;
     put(&db, MEMBERSHIP, &StoredMembership::default())?;
@@ -73,10 +74,10 @@ pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {
     close(db)
 }
 
-/// Returns a form as a file has it, with its complement in the upper half: damage is not taken for a
-/// file of another version, which this program must not touch.
-fn stored_form(form: i32) -> i32 {
-    form | (!form & 0xffff) << 16
+/// Encodes a format version with its complement in the upper half, so that corruption is not
+/// mistaken for another version's file, which this binary must not modify.
+fn stored_format(format: i32) -> i32 {
+    format | (!format & 0xffff) << 16
 }
 
 /// Opens a state for writing.
@@ -86,14 +87,14 @@ pub fn open(path: &Path) -> Result<Connection, StateFileError> {
     db.pragma_update(None, "journal_mode", "wal")?;
     db.pragma_update(None, "synchronous", "normal")?;
     db.pragma_update(None, "wal_autocheckpoint", 0)?;
-    // A write-ahead log that a checkpoint emptied is cut, so that its length tells how much waits.
+    // Truncate the WAL after a checkpoint, so that its length reflects the backlog.
     db.pragma_update(None, "journal_size_limit", 0)?;
     db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)?;
     Ok(db)
 }
 
-/// Copies the write-ahead log into the database, as far as readers allow, and syncs nothing. The caller has the state open,
-/// and syncs the database before its next write.
+/// Copies the write-ahead log into the database, as far as readers allow, and syncs nothing. The
+/// caller has the state open, and syncs the database before its next write.
 pub fn copy_wal_unsynced(path: &Path) -> Result<(), StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     db.pragma_update(None, "synchronous", "off")?;
@@ -104,16 +105,16 @@ pub fn copy_wal_unsynced(path: &Path) -> Result<(), StateFileError> {
 /// Fails unless the state has the format that this binary reads.
 pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
     let stored: i32 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
-    let form = stored & 0xffff;
+    let format = stored & 0xffff;
     // A file that shrank and grew again, or was emptied, is an empty database to SQLite.
-    if form == 0 || stored != stored_form(form) {
+    if format == 0 || stored != stored_format(format) {
         return Err(StateFileError::Content { what: "its form" });
     }
-    if form == FORM { Ok(()) } else { Err(StateFileError::Form { form, expected: FORM }) }
+    if format == FORMAT { Ok(()) } else { Err(StateFileError::Format { format, expected: FORMAT }) }
 }
 
-/// Opens a state for apply to read, with a page cache that holds the upper pages of a tree over some
-/// million keys.
+/// Opens a read connection for apply, with a page cache large enough for the interior B-tree pages
+/// of a few million keys.
 pub fn open_for_apply(path: &Path) -> Result<Connection, StateFileError> {
     let db = open_read_only(path)?;
     db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)?;
@@ -125,18 +126,18 @@ pub fn open_read_only(path: &Path) -> Result<Connection, StateFileError> {
     connect(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
 }
 
-/// Closes a connection, and returns an error of the closing.
+/// Closes a connection and returns any error.
 pub fn close(db: Connection) -> Result<(), StateFileError> {
     db.flush_prepared_statement_cache();
     db.close().map_err(|(_, source)| StateFileError::Sqlite { source })
 }
 
 fn connect(path: &Path, flags: OpenFlags) -> Result<Connection, StateFileError> {
-    super::paced_io::install();
-    // SQLite takes a path that begins with `file:` for a URI.
+    super::throttled_io::install();
+    // SQLite interprets a path that begins with `file:` as a URI.
     let path = Path::new(".").join(path);
     let db = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
-    // Nobody waits for a lock: one connection writes, and in WAL mode readers are never in its way.
+    // Lock waits are unnecessary: there is one writer, and in WAL mode readers never block it.
     db.busy_timeout(Duration::ZERO)?;
     db.set_prepared_statement_cache_capacity(STATEMENTS_MAX);
     db.pragma_update(None, "temp_store", "memory")?;
@@ -152,22 +153,25 @@ pub mod tests {
     pub const OWNER: Owner = Owner { identity: ME, shard: SHARD };
 
     #[test]
-    fn storage_state_of_a_newer_program_is_no_damage() {
+    fn storage_state_of_a_newer_binary_is_not_corruption() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         create(&path, &OWNER).unwrap();
         let db = open(&path).unwrap();
         assert_eq!(get::<Owner>(&db, super::OWNER).unwrap(), OWNER);
-        let stored = |form: i32| db.pragma_update(None, "user_version", form).unwrap();
-        for form in [FORM + 1, FORM + 2] {
-            stored(stored_form(form));
+        let stored = |format: i32| db.pragma_update(None, "user_version", format).unwrap();
+        for format in [FORMAT + 1, FORMAT + 2] {
+            stored(stored_format(format));
             let error = open(&path).unwrap_err();
-            assert!(matches!(error, StateFileError::Form { form: found, .. } if found == form));
-            assert!(!error.is_damage());
+            assert!(
+                matches!(error, StateFileError::Format { format: found, .. } if found == format)
+            );
+            assert!(!error.is_corruption());
         }
-        for damaged in [0, FORM, stored_form(FORM) ^ 0x55, stored_form(FORM) ^ 0x55_0000] {
-            stored(damaged);
-            assert!(open(&path).unwrap_err().is_damage(), "{damaged:x}");
+        for corrupt in [0, FORMAT, stored_format(FORMAT) ^ 0x55, stored_format(FORMAT) ^ 0x55_0000]
+        {
+            stored(corrupt);
+            assert!(open(&path).unwrap_err().is_corruption(), "{corrupt:x}");
         }
     }
 }

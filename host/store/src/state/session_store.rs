@@ -1,4 +1,4 @@
-//! The sessions of a shard on disk: a row per session, and the outcomes of a flush in few rows.
+//! A shard's sessions on disk: one row per session, plus a few rows of outcomes per flush.
 //!
 //! ```text
 //! oldest row                                          newest row
@@ -6,9 +6,9 @@
 //!   deleted   deleted                     that a client may still ask for
 //! ```
 //!
-//! Promises that the loaded sessions equal those that were stored. A row per outcome would
-//! touch as many pages as there are sessions; this way a flush appends. For every byte
-//! written two are cleaned up, so the rows take at most about twice the bytes that are still needed, plus
+//! Guarantees that loading returns exactly the stored sessions. One row per outcome would touch a
+//! page per session, whereas this layout lets a flush append. Two bytes are cleaned for every byte
+//! written, so the rows take at most about twice the size of the live data, plus
 //! [`UNCLEANED_OUTCOME_BYTES`].
 
 use std::collections::BTreeMap;
@@ -25,12 +25,12 @@ use crate::limits::{OUTCOME_ROW_BYTES, UNCLEANED_OUTCOME_BYTES};
 /// Session, sequence number, encoded outcome.
 type KeptOutcome = (SessionId, u64, Bytes);
 
-/// The memory that is needed to store changes.
+/// The bookkeeping needed to persist changes.
 #[derive(Debug, Default)]
 pub struct SessionStore {
-    /// Per open session: outcomes up to this sequence number are forgotten.
+    /// For each open session, the sequence number up to which outcomes are discarded.
     floors: BTreeMap<SessionId, u64>,
-    /// Length of all rows of outcomes.
+    /// Total size of the outcome rows.
     bytes: usize,
 }
 
@@ -66,8 +66,8 @@ impl SessionStore {
         Ok((store, sessions))
     }
 
-    /// Writes the changes of a flush, inside its transaction. An outcome that was forgotten before the
-    /// flush is not written at all.
+    /// Writes a flush's changes within its transaction, skipping outcomes that were already
+    /// discarded.
     pub fn store(
         &mut self,
         db: &Connection,
@@ -110,8 +110,8 @@ impl SessionStore {
         Ok(())
     }
 
-    /// Deletes the oldest rows, at least `target` bytes of them if so many exist, and adds their outcomes
-    /// that are still needed to `kept`.
+    /// Deletes the oldest rows until `target` bytes are freed or none remain, and adds their live
+    /// outcomes to `kept`.
     fn clean(
         &mut self,
         db: &Connection,
@@ -140,17 +140,17 @@ impl SessionStore {
 
     fn append(&mut self, db: &Connection, kept: Vec<KeptOutcome>) -> Result<(), StateFileError> {
         let mut row = vec![];
-        let mut room = OUTCOME_ROW_BYTES;
+        let mut space = OUTCOME_ROW_BYTES;
         let mut kept = kept.into_iter().peekable();
         while let Some(outcome) = kept.next() {
-            room = room.saturating_sub(outcome.2.len());
+            space = space.saturating_sub(outcome.2.len());
             row.push(outcome);
-            if room == 0 || kept.peek().is_none() {
+            if space == 0 || kept.peek().is_none() {
                 let bytes = aspen_core::codec::encode(&row);
                 let sql = "INSERT INTO outcome (outcomes, sum) VALUES (?1, ?2)";
                 db.prepare_cached(sql)?.execute((&bytes[..], sum(&[&bytes], &[])))?;
                 self.bytes += bytes.len();
-                (row, room) = (vec![], OUTCOME_ROW_BYTES);
+                (row, space) = (vec![], OUTCOME_ROW_BYTES);
             }
         }
         Ok(())

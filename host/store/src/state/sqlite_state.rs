@@ -1,19 +1,18 @@
-//! The file of a shard's state: SQLite, written in large steps.
+//! A shard's SQLite state file, written in large batches.
 //!
-//! Promises that a flush is visible as a whole and survives as a whole: keys, sessions, leases, header,
-//! members and the last applied entry are one SQLite transaction. It is not fsynced: [`sync`] is for
-//! states that must not be lost, and checkpoints are rare. Leaves out the writes that are only in
-//! memory (`buffer`).
+//! Guarantees that a flush is atomic: keys, sessions, leases, header, members and the last applied
+//! entry are written in one SQLite transaction. Flushes are not fsynced and checkpoints are rare,
+//! so call [`sync`] when the state must be durable. Out of scope: unflushed writes (`buffer`).
 //!
-//! After an error the half-done flush is rolled back, and memory is ahead of the file: the state
-//! may be closed, nothing else.
+//! After an error, the partial flush is rolled back and memory is ahead of the file. The only valid
+//! operation is then to close the state.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_core::defect::{Defect, is_planted};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::Timestamp;
 use aspen_core::key::KeyRange;
 use aspen_core::state::{ChangeLogStatus, Resident, ResidentChanges};
@@ -28,7 +27,7 @@ use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
 use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
 use crate::files::{
-    is_hurried, remove_large_database, sync_folder, sync_if_present, with_suffix, write_back,
+    is_boosted, remove_large_database, sync_directory, sync_if_present, with_suffix, write_back,
 };
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
@@ -36,7 +35,7 @@ use crate::limits::{
 use crate::memtable::{ChangeBatches, Memtables, MergeIterator};
 use crate::types::{LogId, StoredMembership};
 
-/// All changes of some whole batches.
+/// The changes from one or more complete batches.
 pub struct Flush {
     pub memtables: Memtables,
     pub changes: Arc<ChangeBatches>,
@@ -48,8 +47,9 @@ pub struct Flush {
 /// The file of one shard's state, open for writing.
 pub struct SqliteState {
     db: Connection,
-    /// The file of `db` once more, from the first large checkpoint on. Closed after `db`: closing a file ends all locks that the
-    /// process has on it ("How To Corrupt An SQLite Database File", section 2.2).
+    /// A second handle to the database file, opened at the first large checkpoint. It is closed
+    /// after `db`, because closing a file releases all of the process's locks on it ("How To
+    /// Corrupt An SQLite Database File", section 2.2).
     file: Option<File>,
     path: PathBuf,
     progress: Progress,
@@ -62,7 +62,7 @@ pub struct SqliteState {
 
 impl SqliteState {
     /// Opens the state in file `path`; returns its owner too. With `is_checked`
-    /// it looks for damaged pages, which reads the whole file.
+    /// it looks for corrupt pages, which reads the whole file.
     pub fn open(path: &Path, is_checked: bool) -> Result<(Self, Owner), StateFileError> {
         let db = schema::open(path)?;
         if is_checked {
@@ -86,7 +86,7 @@ impl SqliteState {
         Ok((state, owner))
     }
 
-    /// Opens a copy of this state in file `path`, to go on there. This one writes nothing any more.
+    /// Switches to a copy of this state at `path`. This instance performs no further writes.
     pub fn go_over_to(&mut self, path: &Path) -> Result<Self, StateFileError> {
         Ok(Self {
             db: schema::open(path)?,
@@ -94,16 +94,16 @@ impl SqliteState {
             path: path.to_path_buf(),
             progress: self.progress,
             membership: self.membership.clone(),
-            // Apply has them.
+            // The apply worker already owns the resident state.
             resident: Resident::default(),
             resident_store: std::mem::take(&mut self.resident_store),
             checkpoint_at: CHECKPOINT_BYTES,
         })
     }
 
-    /// Makes the state this owner's: it came with a snapshot of another replica.
+    /// Sets the owner of a state that came from another replica's snapshot.
     pub fn set_owner(&mut self, owner: &Owner) -> Result<(), StateFileError> {
-        if is_planted(Defect::SnapshotGap) {
+        if is_injected(Bug::SnapshotGap) {
             self.run("DELETE FROM changes")?;
         }
         meta::put(&self.db, OWNER, owner)
@@ -114,7 +114,7 @@ impl SqliteState {
         &self.path
     }
 
-    /// Returns the numbers as of the last entry in the file.
+    /// Returns the progress as of the last entry in the file.
     pub fn progress(&self) -> Progress {
         self.progress
     }
@@ -129,17 +129,17 @@ impl SqliteState {
         &self.membership
     }
 
-    /// Returns the time at which the next lease ends or schedule is due, as of the opening of the file.
+    /// Returns the time of the next lease expiry or scheduled call, as read on open.
     pub fn next_due(&self) -> Option<Timestamp> {
         self.resident.next_due()
     }
 
-    /// Returns the extent of the change log, as of the opening of the file.
+    /// Returns the extent of the change log, as read on open.
     pub fn change_log(&self) -> ChangeLogStatus {
         self.resident.change_log.status()
     }
 
-    /// Returns the resident parts as of the opening of the file; they are given out once.
+    /// Takes the resident state that was loaded on open. Only the first call returns it.
     pub fn take_resident(&mut self) -> Resident {
         std::mem::take(&mut self.resident)
     }
@@ -148,7 +148,7 @@ impl SqliteState {
     pub fn write(&mut self, flush: &Flush) -> Result<(), StoreError> {
         let written = self.write_all(flush).map_err(StateFileError::into_sqlite);
         if written.is_err() {
-            // If even this fails, closing the file does it.
+            // If the rollback fails, closing the file rolls back instead.
             let _: Result<(), rusqlite::Error> = self.run("ROLLBACK");
         }
         let path = &self.path;
@@ -191,7 +191,7 @@ impl SqliteState {
         self.checkpoint().context(StateStorageSnafu { what, path })
     }
 
-    /// Sends a large write-ahead log to the disk in pieces, before the system does so at once.
+    /// Writes back a large WAL incrementally, before the OS does so in one burst.
     fn write_back_wal(&self) -> Result<(), StoreError> {
         if self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
@@ -202,11 +202,11 @@ impl SqliteState {
             .context(FileSnafu { what: "syncing", path })
     }
 
-    /// Does the writes of a large checkpoint in pieces; [`Self::checkpoint`] then has little left to sync. Does nothing
-    /// in a hurry. The order is SQLite's own: the write-ahead log is on disk before the database changes, and the database
-    /// before that log begins anew.
+    /// Performs a large checkpoint's writes incrementally, leaving little for [`Self::checkpoint`]
+    /// to sync. Does nothing during a boost. Follows SQLite's ordering: the WAL is synced before
+    /// the database changes, and the database is synced before the WAL is reset.
     pub fn prepare_checkpoint(&mut self) -> Result<(), StoreError> {
-        if cfg!(madsim) || is_hurried() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
+        if cfg!(madsim) || is_boosted() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
         let (what, path) = ("checkpointing", &self.path);
@@ -217,15 +217,15 @@ impl SqliteState {
         };
         let copied = schema::copy_wal_unsynced(path).map_err(StateFileError::into_sqlite);
         if let Err(error) = write_back(file).and_then(|()| file.sync_data()) {
-            // The state has failed. Its write-ahead log must stay for the next start.
+            // The state has failed. Keep its WAL for the next startup.
             let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
             return Err(error).context(FileSnafu { what: "syncing", path });
         }
         copied.context(StateStorageSnafu { what, path })
     }
 
-    /// Copies the whole write-ahead log into the database, durably, and empties it, unless readers
-    /// hold it back for long.
+    /// Durably copies the entire WAL into the database and truncates it, unless readers block this
+    /// for too long.
     pub fn checkpoint(&mut self) -> Result<(), rusqlite::Error> {
         self.db.busy_timeout(CHECKPOINT_WAIT)?;
         self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
@@ -237,23 +237,24 @@ impl SqliteState {
         self.db.busy_timeout(Duration::ZERO)
     }
 
-    /// Copies the state to the new file `to`, in order of keys and without free pages.
+    /// Copies the state to the new file `to`, in key order and without free pages.
     pub fn copy_to(&self, to: &Path) -> Result<(), rusqlite::Error> {
         self.db.execute("VACUUM INTO ?1", [to.to_string_lossy()]).map(|_| ())
     }
 
-    /// Lets SQLite call `look` every few rows from now on. The statement ends with an error if `look` returns true.
+    /// Installs `look` as the progress handler, which SQLite calls every few rows. Returning true
+    /// aborts the statement.
     pub fn on_progress(&mut self, look: impl FnMut() -> bool + Send + 'static) {
         // It fails only for a connection that is borrowed from another library.
         let _: Result<(), _> = self.db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look));
     }
 
-    /// Returns a handle that ends a checkpoint or a copy with an error.
+    /// Returns a handle that interrupts a checkpoint or copy.
     pub fn interrupt_handle(&self) -> InterruptHandle {
         self.db.get_interrupt_handle()
     }
 
-    /// Returns the bytes of the pages that the state uses, and of those that are free.
+    /// Returns the sizes of the used and the free pages, in bytes.
     pub fn page_bytes(&self) -> Result<(u64, u64), rusqlite::Error> {
         let number =
             |name| self.db.pragma_query_value(None, name, |row| row.get(0).map(i64::cast_unsigned));
@@ -272,7 +273,7 @@ impl SqliteState {
 
     /// Closes and deletes the files, after [`Self::go_over_to`].
     pub fn remove(self) -> Result<(), StoreError> {
-        // Without this the close only takes longer.
+        // If this fails, closing merely takes longer.
         let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
         let path = self.path.clone();
         drop(self);
@@ -289,15 +290,14 @@ impl SqliteState {
     }
 }
 
-/// Makes everything durable that was written to the state in file `path`, while a flush may go on
-/// writing to the file.
+/// Makes all writes to the state file at `path` durable. A flush may run concurrently.
 pub fn sync(path: &Path) -> Result<(), StoreError> {
     let wal = with_suffix(path, "-wal");
     if let Ok(file) = File::open(&wal) {
         write_back(&file).context(FileSnafu { what: "syncing", path: &wal })?;
     }
     sync_if_present(&wal)?;
-    sync_folder(&wal)
+    sync_directory(&wal)
 }
 
 #[cfg(test)]
@@ -337,7 +337,7 @@ mod tests {
         SqliteView(&state.db).get(&Key::try_from(key).unwrap()).unwrap()
     }
 
-    /// A reader of an old view holds the checkpoint back: the rest of the write-ahead log must stay.
+    /// A reader with an old view blocks the checkpoint, so the rest of the WAL must be kept.
     #[test]
     fn storage_state_keeps_everything_through_a_checkpoint_in_pieces() {
         let dir = tempfile::tempdir().unwrap();
@@ -349,7 +349,7 @@ mod tests {
         let reader = schema::open_read_only(&path).unwrap();
         reader.execute_batch("BEGIN; SELECT count(*) FROM kv").unwrap();
         state.write(&flush(&[("later", Some(record(10)))])).unwrap();
-        // Other tests of this process may hurry.
+        // Other tests in this process may boost the throttle.
         while std::fs::metadata(&path).unwrap().len() < 5 << 20 {
             state.prepare_checkpoint().unwrap();
         }

@@ -1,7 +1,7 @@
 //! The names of a shard's state files.
 //!
-//! Every state file has a number of its own, and the highest one counts, so that a new state takes
-//! over by one rename and the write-ahead log of an old one can never be taken for the new one's.
+//! State files are numbered, and the highest number is current. A single rename therefore activates
+//! a new state, and an old state's WAL can never be mistaken for the new one's.
 
 use std::path::{Path, PathBuf};
 
@@ -16,17 +16,17 @@ pub struct StateFile {
 }
 
 impl StateFile {
-    /// Names state file `number` of folder `dir`.
+    /// Returns state file `number` in directory `dir`.
     pub fn new(dir: &Path, number: u64) -> Self {
         Self { number, path: dir.join(format!("state-{number}.db")) }
     }
 
-    /// Returns the folder of the file.
+    /// Returns the directory of the file.
     pub fn dir(&self) -> &Path {
         self.path.parent().unwrap_or(Path::new(""))
     }
 
-    /// Names the file of the state that takes over from this one.
+    /// Returns this file's successor.
     pub fn next(&self) -> Self {
         Self::new(self.dir(), self.number + 1)
     }
@@ -46,7 +46,7 @@ pub fn newest(dir: &Path) -> Result<Option<StateFile>, StoreError> {
     Ok(highest.map(|number| StateFile::new(dir, number)))
 }
 
-/// Returns the file that [`newest`] returns, and deletes nothing.
+/// Like [`newest`], but does not delete any files.
 pub fn find_newest(dir: &Path) -> Result<Option<StateFile>, StoreError> {
     let highest = numbers(&files::names(dir)?).into_iter().max();
     Ok(highest.map(|number| StateFile::new(dir, number)))

@@ -1,7 +1,7 @@
 //! Reading a shard's state through one SQLite connection.
 //!
-//! Promises the order and the content that [`aspen_core::state::Model`] has. The owner of the connection
-//! holds a transaction, so that all reads are of one revision. `records.rs` writes these rows.
+//! Guarantees the same order and content as [`aspen_core::state::Model`]. The connection's owner
+//! holds a transaction, so all reads see one revision. `records.rs` writes these rows.
 
 use std::sync::Arc;
 
@@ -13,9 +13,10 @@ use bytes::Bytes;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Row};
 
-use super::checksum::{alias_sum, compare, damaged, number, record_sum};
+use super::checksum::{alias_sum, compare, corrupt, number, record_sum};
 
-const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record WHERE key = ?1";
+const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM \
+    record WHERE key = ?1";
 
 /// Every key is greater than the empty one, so a range without a start begins there.
 const SCANS: [[&str; 2]; 2] = [
@@ -124,11 +125,11 @@ impl Components for SqliteView<'_> {
     }
 }
 
-/// Reads a row of [`GET`] and [`SCANS`], without its key, if its checksum is right.
+/// Verifies and decodes a row returned by [`GET`] or [`SCANS`], excluding its key.
 fn record(row: &Row<'_>) -> RowResult<Record> {
     let value = Bytes::copy_from_slice(blob(row.get_ref(1)?)?);
     let record = Record {
-        value: Value::new(value).map_err(|error| damaged(1, error))?,
+        value: Value::new(value).map_err(|error| corrupt(1, error))?,
         version: Version::new(number(row, 2)?),
         create_revision: Revision::new(number(row, 3)?),
         mod_revision: Revision::new(number(row, 4)?),
@@ -145,6 +146,6 @@ fn blob(value: ValueRef<'_>) -> RowResult<&[u8]> {
 fn alias(row: &Row<'_>) -> RowResult<(Name, Arc<Alias>)> {
     let (name, bytes): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
     compare(row, 2, &alias_sum(&name, &bytes))?;
-    let alias = decode(&bytes).map_err(|error| damaged(1, error))?;
-    Ok((Name::new(name).map_err(|error| damaged(0, error))?, Arc::new(alias)))
+    let alias = decode(&bytes).map_err(|error| corrupt(1, error))?;
+    Ok((Name::new(name).map_err(|error| corrupt(0, error))?, Arc::new(alias)))
 }

@@ -1,5 +1,5 @@
-//! Writes in memory over a file read like the model, for apply inside a batch and for readers
-//! between batches, at every step of a flush.
+//! Tests that memtables layered over a file match the model at every step of a flush, both for
+//! apply within a batch and for readers between batches.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,7 +26,7 @@ enum Step {
     Remove(Key),
     /// The batch ends, and another begins.
     Batch,
-    /// A reader keeps the present memtables, so that they are not merged.
+    /// A reader holds the current memtables, which prevents merging them.
     Read,
     BeginFlush,
     Write,
@@ -38,7 +38,7 @@ fn key() -> impl Strategy<Value = Key> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    // Some on both sides of what fits into a row.
+    // Include sizes on both sides of the inline limit.
     let edge = (any::<u8>(), INLINE_BYTES_MAX - 4..INLINE_BYTES_MAX + 2);
     let large = edge.prop_map(|(byte, length)| vec![byte; length]);
     let value = prop_oneof![3 => vec(any::<u8>(), 0..4), 1 => large];

@@ -1,4 +1,4 @@
-//! openraft's own suite for storage, and for the runtime in the simulation.
+//! Runs openraft's storage test suite and, in simulation, its runtime test suite.
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};

@@ -1,7 +1,7 @@
-//! A disk that loses and tears unsynced sectors, and a log that keeps every promise on it.
+//! Tests the log's durability on a disk that loses and tears unsynced sectors.
 //!
-//! Each seed writes until the power fails in the middle of something, keeps a random part of the
-//! unsynced sectors, reopens and compares with the answers. The same seed does the same.
+//! Each run writes until the power fails mid-operation, keeps a random subset of the unsynced
+//! sectors, reopens the log and checks all acknowledged writes. The seed determines the run.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -36,7 +36,7 @@ enum Change {
     Bytes(usize, Vec<u8>),
 }
 
-/// The two files of a log. A sync of one leaves the other as it is.
+/// The log's two files. Syncing one does not affect the other.
 #[derive(Default)]
 pub struct Disks {
     pub log: Arc<Mutex<Disk>>,
@@ -48,13 +48,13 @@ impl Disks {
         Log::with_backend(Power::on(&self.log), Power::on(&self.journal), ME).unwrap()
     }
 
-    pub fn crash(&self, chance: &mut SmallRng) {
-        crash(&self.log, chance);
-        crash(&self.journal, chance);
+    pub fn crash(&self, rng: &mut SmallRng) {
+        crash(&self.log, rng);
+        crash(&self.journal, rng);
     }
 }
 
-/// A disk as one start of the node sees it: after the power failed it answers nothing.
+/// A disk handle for one run of the node. It stops working after a power failure.
 #[derive(Clone, Debug)]
 pub struct Power(Arc<Mutex<Disk>>, u32);
 
@@ -119,17 +119,17 @@ impl redb::StorageBackend for Power {
     }
 }
 
-/// Cuts the power: each unsynced sector is kept or lost by chance.
-pub fn crash(disk: &Arc<Mutex<Disk>>, chance: &mut SmallRng) {
+/// Cuts the power. Each unsynced sector is randomly kept or lost.
+pub fn crash(disk: &Arc<Mutex<Disk>>, rng: &mut SmallRng) {
     let mut disk = disk.lock().unwrap();
     let mut image = std::mem::take(&mut disk.durable);
     for change in std::mem::take(&mut disk.unsynced) {
         match change {
-            Change::Length(len) if chance.random_bool(0.5) => image.resize(len, 0),
+            Change::Length(len) if rng.random_bool(0.5) => image.resize(len, 0),
             Change::Length(_) => {}
             Change::Bytes(at, bytes) => {
                 for (sector, bytes) in bytes.chunks(SECTOR).enumerate() {
-                    if chance.random_bool(0.5) {
+                    if rng.random_bool(0.5) {
                         write(&mut image, at + sector * SECTOR, bytes);
                     }
                 }
@@ -142,7 +142,7 @@ pub fn crash(disk: &Arc<Mutex<Disk>>, chance: &mut SmallRng) {
     disk.budget = None;
 }
 
-/// Appends and votes until the disk fails; returns the last entry and vote that were answered.
+/// Appends and votes until the disk fails. Returns the last acknowledged entry and vote.
 async fn write_until_failure(log: &Log, mut index: u64, mut term: u64) -> (u64, u64) {
     let mut shard = log.shard(SHARD);
     loop {
@@ -166,7 +166,7 @@ async fn write_until_failure(log: &Log, mut index: u64, mut term: u64) -> (u64, 
 fn storage_log_keeps_what_it_answered_through_power_cuts() {
     for seed in 0..20 {
         run(async {
-            let mut chance = SmallRng::seed_from_u64(seed);
+            let mut rng = SmallRng::seed_from_u64(seed);
             let disks = Disks::default();
             let (mut index, mut term) = (0, 0);
             for _ in 0..4 {
@@ -178,20 +178,20 @@ fn storage_log_keeps_what_it_answered_through_power_cuts() {
                 let vote = shard.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
                 assert!(vote == term || vote == term + 1, "seed {seed}: vote {term}, found {vote}");
                 term = vote;
-                // An entry that was written but never answered may be there; Raft would overwrite it.
+                // An unacknowledged entry may have survived; Raft would overwrite it.
                 let last = (index > 0).then(|| log_id(1, index));
                 shard.truncate_after(last).await.unwrap();
-                disks.log.lock().unwrap().budget = Some(chance.random_range(1..200));
+                disks.log.lock().unwrap().budget = Some(rng.random_range(1..200));
                 (index, term) = write_until_failure(&log, index, term).await;
                 assert!(log.failed().is_some());
-                disks.crash(&mut chance);
+                disks.crash(&mut rng);
             }
         });
     }
 }
 
 #[test]
-fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_room() {
+fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_space() {
     run(async {
         let disks = Disks::default();
         let log = disks.open();
@@ -212,15 +212,15 @@ fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_room() {
     });
 }
 
-/// While the writer is busy with one append, those of all shards wait; then one fsync serves them.
+/// Group commit: appends from all shards queue while the writer is busy, then share one fsync.
 #[test]
 fn storage_log_writes_what_waits_with_one_sync() {
     run(async {
         let disks = Disks::default();
         let log = disks.open();
         let waiting = {
-            // The writer cannot touch the disk, so at most one write has begun. (More than
-            // 128 appends would use up the budget that tokio gives a task at once.)
+            // The writer is blocked on the disk, so at most one write has begun. (More than 128
+            // appends would exhaust tokio's cooperative task budget.)
             let mut disk = disks.journal.lock().unwrap();
             disk.syncs = 0;
             let append = |shard| {

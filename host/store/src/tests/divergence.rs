@@ -1,4 +1,4 @@
-//! Claims about digests in memory, and about a replica that differs from the others.
+//! Tests for in-memory digests and divergent replicas.
 
 use std::fs;
 use std::path::Path;
@@ -90,7 +90,7 @@ fn storage_diverged_replica_uses_neither_its_state_nor_a_tainted_snapshot() {
             let (machine, reader, _) = filled(dir.path()).await;
             reader.quarantine(tainted).await;
             close_state(machine, reader).await;
-            // Twice: work that a crash interrupts is done again.
+            // Run twice, because the operation is repeated after a crash.
             for _ in 0..2 {
                 let lost = try_open_state(dir.path(), Some(log_id(1, 2))).err().unwrap();
                 assert!(matches!(lost, StoreError::StateLost { applied: None, .. }), "{lost}");
@@ -159,7 +159,7 @@ fn storage_log_gives_up_only_what_contradicts_the_state() {
         for fitting in [None, Some(log_id(2, 3)), last] {
             assert_eq!(fit(fitting).await, (last, purged), "{fitting:?}");
         }
-        // openraft deletes up to a state that is ahead.
+        // If the state is ahead of the log, openraft purges the log up to it.
         assert_eq!(fit(Some(log_id(3, 9))).await, (last, Some(log_id(3, 9))));
         assert_eq!(fit(Some(log_id(3, 4))).await, (purged, Some(log_id(3, 4))));
     });

@@ -1,5 +1,5 @@
-//! The stored state equals the model: same outcomes, same header and digest, same content, whatever
-//! the batches, and through flushes, reopening, crashes and snapshots.
+//! Tests that the stored state matches the model's outcomes, header, digest and content, regardless
+//! of batching, flushes, reopening, crashes and snapshots.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ fn lease() -> impl Strategy<Value = LeaseId> {
     prop_oneof![4 => named, 1 => (1..6u64).prop_map(LeaseId::new)]
 }
 
-/// An entry is 10 ms after the one before, so times to live of some ms are over within a batch.
+/// Entries are 10 ms apart, so TTLs of a few milliseconds expire within a batch.
 fn ttl_ms() -> impl Strategy<Value = u64> {
     prop_oneof![1..100u64, Just(0), Just(1_000_000)]
 }
@@ -118,7 +118,7 @@ fn expectation() -> impl Strategy<Value = Expectation> {
     ]
 }
 
-/// A change log that is off, or is kept for some entries, for some changes, or for all.
+/// Change log retention: disabled, limited by age or size, or unlimited.
 fn retain() -> impl Strategy<Value = Command> {
     let bound = || prop_oneof![1 => Just(0), 2 => 1..2_000u64, 3 => Just(u64::MAX)];
     (bound(), bound()).prop_map(|(ms, bytes)| Command::Retain(Retention { ms, bytes }))
@@ -168,7 +168,7 @@ fn command() -> impl Strategy<Value = Command> {
             Call::new(key, component, function, args)
         })
     };
-    // Entry time goes on by 10 ms an entry.
+    // Entry time advances by 10 ms per entry.
     let times = (0..200u64, proptest::option::of(1_000..1_200u64));
     let schedule = (pinned(), name(), times).prop_map(|(call, name, (after, every_ms))| {
         Command::Schedule(NewSchedule { name, call, first: FirstRun::After(after), every_ms })
@@ -206,7 +206,8 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 fn request() -> impl Strategy<Value = Option<RequestId>> {
-    // Few sessions and numbers, far apart: repeats, forgotten ones, and equal places in a window.
+    // A few sessions with widely spaced sequence numbers produce duplicates, expired requests and
+    // window slot collisions.
     let sequence = prop_oneof![1..6u64, Just(1024 + 3), Just(2048 + 3), Just(u64::MAX)];
     let request = (1..3u64, sequence, 0..5u64).prop_map(|(session, sequence, acknowledged)| {
         RequestId { session: SessionId::new(session), sequence, acknowledged }
@@ -274,7 +275,7 @@ fn check(reader: &StateReader, model: &Model) {
     assert_eq!(reader.read(|view, _| Ok(first(view))).unwrap(), first(model));
 }
 
-/// Compares the change sets that are kept; read in two parts.
+/// Compares the retained change sets, reading them in two parts.
 fn check_changes(reader: &StateReader, model: &Model) {
     let log = reader.status().change_log;
     assert_eq!(log, model.resident().change_log.status());
@@ -289,7 +290,7 @@ fn check_changes(reader: &StateReader, model: &Model) {
         return;
     }
     let through = read.unwrap().through;
-    // The last one counts as not read.
+    // Treat the last change set as unread.
     sets.retain(|set| set.revision <= through);
     let mut rest = |set: &ChangeSet| {
         sets.push(set.clone());
@@ -331,7 +332,7 @@ proptest! {
     #[test]
     fn storage_state_equals_the_model(
         batches in vec(batch(), 1..8),
-        // A flush after every batch, after some, or only when it is asked for.
+        // Flush after every batch, after several batches, or only on request.
         buffer_bytes_max in prop_oneof![Just(1), Just(20_000), Just(usize::MAX)],
     ) {
         run(async {
@@ -341,7 +342,7 @@ proptest! {
             let mut log = vec![];
             for (commands, pause) in batches {
                 let (mut entries, mut hash) = (vec![], None);
-                // After the first of a batch the state is hashed.
+                // Hash the state after the batch's first command.
                 let (first, rest) = commands.split_at(1);
                 let verify = [(None, Command::Verify)];
                 for (request, command) in [first, &verify, rest].concat() {
@@ -383,7 +384,7 @@ proptest! {
                         apply(&mut machine, log[reached as usize..].to_vec()).await.unwrap();
                     }
                     Pause::Snapshot => {
-                        // The state moves to another folder by snapshot, and goes on there.
+                        // Move the state to another directory with a snapshot, and continue there.
                         let mut builder = machine.get_snapshot_builder().await;
                         let snapshot = builder.build_snapshot().await.unwrap();
                         drop(builder);

@@ -1,5 +1,5 @@
-//! Claims about writes that are applied but not in the file: readable at once, lost by a crash and
-//! applied again, bounded, and never half visible.
+//! Tests that unflushed writes are immediately readable, reapplied after a crash, bounded in size
+//! and never partially visible.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -108,7 +108,7 @@ fn storage_failing_flush_stops_the_replica() {
     run(async {
         let (mut machine, reader) = open_state(dir.path());
         apply(&mut machine, puts(1..=10)).await.unwrap();
-        // Another program that writes to the file: as good as a failing disk.
+        // A second writer on the file simulates a failing disk.
         let other = Connection::open(dir.path().join("s0/state-1.db")).unwrap();
         other.execute_batch("BEGIN IMMEDIATE").unwrap();
         let error = machine.flush().await.unwrap_err().to_string();
@@ -148,7 +148,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
         memtable_bytes_max: BUFFER_BYTES,
         flush_waiters: vec![],
         next_flush_waiters: vec![],
-        tidy_waiter: None,
+        vacuum_waiter: None,
         copying: None,
         functions: Arc::new(NoFunctions),
         router: ShardRouter::new(1).unwrap(),

@@ -1,7 +1,7 @@
-//! Snapshots whose pieces are changed, missing, repeated, cut or out of order on their way.
+//! Fuzzes snapshot transfers with corrupt, missing, duplicated, truncated and reordered chunks.
 //!
-//! A transfer ends in the whole file, byte for byte, or in a typed error; then nothing of it is
-//! left and the state is unchanged.
+//! A transfer yields either an identical file or a typed error. A failed transfer leaves no files
+//! behind and does not change the state.
 
 use std::fs;
 
@@ -15,14 +15,14 @@ use crate::{SnapshotFile, StateReader, StoreError};
 
 const CHUNK_BYTES: usize = 4_000;
 
-/// A fault of the pieces of one transfer.
+/// A fault injected into a transfer's chunks.
 #[derive(Clone, Debug)]
 enum Harm {
     Flip(Index, Index, u8),
     Miss(Index),
     Repeat(Index),
     Swap(Index, Index),
-    /// A piece loses its end, and those behind it move up or stay where they were.
+    /// Truncates a chunk, optionally shifting the offsets of later chunks.
     Cut(Index, Index, bool),
     Longer(Index, Vec<u8>),
     End(Index),
@@ -30,7 +30,7 @@ enum Harm {
     Announce(Announce),
 }
 
-/// The announcement of the whole before the first piece.
+/// The length and checksum announced before the first chunk.
 #[derive(Clone, Debug)]
 enum Announce {
     Checksum(Index),
@@ -99,7 +99,7 @@ impl Harm {
     }
 }
 
-/// Receives it all, as a node does.
+/// Receives a transfer the way a node does.
 async fn receive(
     reader: &StateReader,
     (bytes, checksum, pieces): &Transfer,
@@ -137,7 +137,7 @@ fn storage_fuzz_snapshot_arrives_whole_or_not_at_all() {
                     fs::remove_file(&file.path).unwrap();
                 }
                 Err(error) => {
-                    prop_assert!(matches!(error, StoreError::SnapshotDamaged { .. }), "{error}");
+                    prop_assert!(matches!(error, StoreError::SnapshotCorrupt { .. }), "{error}");
                 }
             }
             let left = fs::read_dir(to.path().join("s0")).unwrap().flatten();
@@ -148,7 +148,7 @@ fn storage_fuzz_snapshot_arrives_whole_or_not_at_all() {
         runner.run(&harms, one).unwrap();
         assert_eq!((value(&reader, "old").as_deref(), value(&reader, "k0001")), (Some("x"), None));
         assert_eq!(reader.status().header, status);
-        // A snapshot that arrives unharmed is installed.
+        // An intact snapshot is installed.
         let file = receive(&reader, &whole).await.unwrap();
         follower.install_snapshot(&built.meta, file).await.unwrap();
         assert_eq!(value(&reader, "k0300").as_deref(), Some("value of some length"));

@@ -1,4 +1,4 @@
-//! The journal in front of redb: nothing that it answered is lost, and damage is refused.
+//! Tests that the journal in front of redb keeps acknowledged writes and detects corruption.
 
 use std::path::Path;
 
@@ -39,16 +39,16 @@ fn crashed(dir: &Path) -> tempfile::TempDir {
 
 fn must_be_refused(dir: &Path, why: &str) {
     let error = open_log(dir).err().unwrap();
-    assert!(matches!(error, StoreError::LogDamaged { .. }), "{error}");
+    assert!(matches!(error, StoreError::LogCorrupt { .. }), "{error}");
     assert!(chain(&error).contains(why), "{}", chain(&error));
 }
 
-/// The power fails in a record, or in the commit that takes a full journal.
+/// The power fails while writing a record, or while committing a full journal to redb.
 #[test]
 fn storage_journal_keeps_what_it_answered_through_power_cuts() {
     for seed in 0..20 {
         run(async {
-            let (mut chance, disks) = (SmallRng::seed_from_u64(seed), Disks::default());
+            let (mut rng, disks) = (SmallRng::seed_from_u64(seed), Disks::default());
             let mut answered: [Vec<RaftEntry>; 2] = Default::default();
             for term in 1..=4 {
                 let log = disks.open();
@@ -58,12 +58,12 @@ fn storage_journal_keeps_what_it_answered_through_power_cuts() {
                     log.shard(shard).truncate_after(last).await.unwrap();
                 }
                 let (disk, most) =
-                    if chance.random() { (&disks.journal, 3 * RECORDS) } else { (&disks.log, 200) };
-                disk.lock().unwrap().budget = Some(chance.random_range(1..most as u32));
+                    if rng.random() { (&disks.journal, 3 * RECORDS) } else { (&disks.log, 200) };
+                disk.lock().unwrap().budget = Some(rng.random_range(1..most as u32));
                 loop {
-                    let shard = chance.random_range(0..2);
+                    let shard = rng.random_range(0..2);
                     let (index, bytes) =
-                        (answered[shard].len() as u64 + 1, chance.random_range(0..9_000));
+                        (answered[shard].len() as u64 + 1, rng.random_range(0..9_000));
                     let (mut of_shard, new) =
                         (log.shard(ShardId::new(shard as u16)), entry(term, index, bytes));
                     match append(&mut of_shard, vec![new.clone()]).await.await {
@@ -71,7 +71,7 @@ fn storage_journal_keeps_what_it_answered_through_power_cuts() {
                         _ => break,
                     }
                 }
-                disks.crash(&mut chance);
+                disks.crash(&mut rng);
             }
         });
     }
@@ -97,7 +97,7 @@ fn storage_journal_takes_the_syncs_until_it_is_full() {
     });
 }
 
-/// The records are still in the file: of an older generation first, then of an earlier start.
+/// Stale records remain in the file, first from an older generation and then from an earlier run.
 #[test]
 fn storage_journal_brings_no_replaced_entry_back() {
     run(async {
@@ -118,7 +118,7 @@ fn storage_journal_brings_no_replaced_entry_back() {
 }
 
 #[test]
-fn storage_journal_that_is_damaged_missing_or_newer_than_its_log_is_refused() {
+fn storage_journal_that_is_corrupt_missing_or_newer_than_its_log_is_refused() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let log = open_log(dir.path()).unwrap();
@@ -147,7 +147,7 @@ fn storage_journal_that_is_damaged_missing_or_newer_than_its_log_is_refused() {
     });
 }
 
-/// A program without a journal would miss entries after a crash. After a clean stop it has all.
+/// Without the journal, entries would be missing after a crash, but not after a clean shutdown.
 #[test]
 fn storage_journal_is_needed_only_until_the_log_is_closed() {
     let as_earlier_program = |dir: &Path| {
@@ -160,7 +160,7 @@ fn storage_journal_is_needed_only_until_the_log_is_closed() {
         let log = open_log(dir.path()).unwrap();
         write(&log, entry(1, 1, 100)).await;
         let refused = as_earlier_program(crashed(dir.path()).path());
-        assert!(matches!(refused, Err(CodecError::Form { .. })), "{refused:?}");
+        assert!(matches!(refused, Err(CodecError::Format { .. })), "{refused:?}");
         log.close().await.unwrap();
         assert_eq!(as_earlier_program(dir.path()).unwrap(), ME);
         assert!(!dir.path().join("log.journal").exists());
@@ -168,7 +168,8 @@ fn storage_journal_is_needed_only_until_the_log_is_closed() {
     });
 }
 
-/// A founder that was killed soon after others had joined knew only itself, and refused them for ever.
+/// Regression test: a bootstrap node killed soon after other nodes joined forgot them and rejected
+/// them forever.
 #[test]
 fn storage_next_write_stores_what_the_system_group_has_committed() {
     run(async {

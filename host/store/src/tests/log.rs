@@ -1,4 +1,4 @@
-//! Claims about the Raft log on a real file.
+//! Tests for the Raft log on a real file.
 
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
@@ -38,7 +38,7 @@ fn storage_log_answers_all_shards_and_keeps_all_of_it() {
         let mut vote = log.shard(ShardId::new(3));
         vote.save_vote(&Vote::new(9, 1)).await.unwrap();
     });
-    // Dropped without being closed: the answered entries are there.
+    // Acknowledged entries survive when the log is dropped without being closed.
     run(async {
         let log = open_log(dir.path()).unwrap();
         assert_eq!(log.shards().len(), 5);
@@ -81,7 +81,7 @@ fn storage_log_truncates_replaces_and_purges_in_order() {
     });
 }
 
-/// A start would look for the entry in vain.
+/// Otherwise, startup would fail to find the entry.
 #[test]
 fn storage_log_never_says_that_an_entry_is_committed_which_it_does_not_hold() {
     let mut tail = Tail::default();
@@ -157,9 +157,9 @@ fn storage_log_is_opened_once() {
     });
 }
 
-/// Whatever byte is hit: either the damage is reported with its remedy, or nothing was lost.
+/// For any corrupted byte, either an error with a remedy is reported or no data is lost.
 #[test]
-fn storage_log_damage_is_reported_never_answered() {
+fn storage_log_corruption_is_reported_never_answered() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.redb");
     let want: Vec<RaftEntry> = (0..50).map(|index| entry(1, index, 2_000)).collect();
@@ -186,21 +186,21 @@ fn storage_log_damage_is_reported_never_answered() {
         if let Err(error) = opened {
             reported += 1;
             let text = error.to_string();
-            assert!(matches!(error, StoreError::LogDamaged { .. }), "{at}: {text}");
-            assert!(text.contains("log.redb") && text.contains("join it anew"), "{text}");
+            assert!(matches!(error, StoreError::LogCorrupt { .. }), "{at}: {text}");
+            assert!(text.contains("log.redb") && text.contains("join it again"), "{text}");
         }
     }
     assert!(reported > 10, "{reported}");
     for content in [&good[..good.len() / 2], b"not a database"] {
         fs::write(&path, content).unwrap();
         let error = run(async { open_log(dir.path()).err().unwrap() });
-        assert!(matches!(error, StoreError::LogDamaged { .. }), "{error}");
+        assert!(matches!(error, StoreError::LogCorrupt { .. }), "{error}");
     }
 }
 
-/// A form of tomorrow is no damage: nobody is told to delete the folder.
+/// A newer format is not corruption, so the error must not suggest deleting the directory.
 #[test]
-fn storage_log_of_another_form_is_refused_with_the_remedy() {
+fn storage_log_of_another_format_is_refused_with_the_remedy() {
     let refused = |change: &dyn Fn(&redb::WriteTransaction)| {
         let dir = tempfile::tempdir().unwrap();
         run(async {
@@ -214,7 +214,7 @@ fn storage_log_of_another_form_is_refused_with_the_remedy() {
         transaction.commit().unwrap();
         drop(db);
         let error = run(async { open_log(dir.path()).err().unwrap() });
-        assert!(matches!(error, StoreError::LogForm { .. }), "{error}");
+        assert!(matches!(error, StoreError::LogFormat { .. }), "{error}");
         error.to_string()
     };
     let identity = refused(&|transaction| {
@@ -231,9 +231,9 @@ fn storage_log_of_another_form_is_refused_with_the_remedy() {
         entries.insert(place, &[&checksum, &bytes[..]].concat()[..]).unwrap();
     });
     for text in [identity, entry] {
-        assert!(text.contains("log.redb cannot be read by this program"), "{text}");
-        assert!(text.contains("has form 77") && text.contains("this program reads"), "{text}");
-        assert!(text.ends_with(aspen_core::codec::FORM_REMEDY), "{text}");
+        assert!(text.contains("log.redb cannot be read by this binary"), "{text}");
+        assert!(text.contains("has format 77") && text.contains("this binary reads"), "{text}");
+        assert!(text.ends_with(aspen_core::codec::FORMAT_REMEDY), "{text}");
     }
 }
 
@@ -257,8 +257,8 @@ fn storage_log_that_went_backwards_keeps_its_promise_until_it_has_caught_up() {
     });
 }
 
-/// A replica that is moved away leaves its vote and how far its log reached, and nothing else; should it
-/// come back, its log begins anew. Its neighbour notices nothing.
+/// A removed replica leaves only its vote and last log position. If it returns, it starts with an
+/// empty log. Other shards are unaffected.
 #[test]
 fn storage_log_forgets_all_but_what_it_promised() {
     let dir = tempfile::tempdir().unwrap();
@@ -284,7 +284,7 @@ fn storage_log_forgets_all_but_what_it_promised() {
         assert_eq!((all(&mut gone).await.len(), all(&mut stays).await.len()), (0, 9000));
         assert_eq!((gone.purged(), gone.read_committed().await.unwrap()), (None, None));
         assert_eq!(gone.read_vote().await.unwrap(), Some(Vote::new(7, 1)));
-        // On its way to where it was, and gone again: the first promise stays.
+        // The replica is removed again before it catches up, so the original position is kept.
         append(&mut gone, vec![entry(1, 1, 10), entry(1, 2, 10)]).await.await.unwrap().unwrap();
         assert_eq!(gone.promised(), Some(log_id(1, 9000)));
         gone.forget().await.unwrap();
@@ -294,14 +294,14 @@ fn storage_log_forgets_all_but_what_it_promised() {
         let log = open_log(dir.path()).unwrap();
         let mut gone = log.shard(SHARD);
         assert_eq!((all(&mut gone).await.len(), gone.promised()), (1, Some(log_id(1, 9000))));
-        // A later term is farther than any index.
+        // A later term takes precedence over any index.
         append(&mut gone, vec![entry(8, 2, 10)]).await.await.unwrap().unwrap();
         assert_eq!(gone.promised(), None);
         log.close().await.unwrap();
         let log = open_log(dir.path()).unwrap();
         let mut gone = log.shard(SHARD);
         assert_eq!((all(&mut gone).await.len(), gone.promised()), (2, None));
-        // So is a snapshot that reaches as far.
+        // A snapshot that covers the position also counts.
         gone.forget().await.unwrap();
         gone.purge(log_id(8, 1)).await.unwrap();
         append(&mut gone, vec![]).await.await.unwrap().unwrap();

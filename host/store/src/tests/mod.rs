@@ -1,11 +1,11 @@
-//! Claims about the store as a whole, and the functions that the tests share.
+//! Tests for the store as a whole, and shared test helpers.
 
 mod buffer;
 mod conformance;
 pub mod disk;
 mod divergence;
 mod equality;
-mod exchange;
+mod compaction;
 mod flush;
 mod fuzz_snapshot;
 mod journal;
@@ -13,7 +13,7 @@ mod log;
 mod pinned;
 mod raft;
 mod recovery;
-mod room;
+mod space;
 mod snapshot;
 mod verification;
 mod workers;
@@ -53,7 +53,7 @@ pub fn run<T>(test: impl Future<Output = T>) -> T {
     Runtime::run(test)
 }
 
-/// The entry before all others, which turns the change log off: the room that it takes is not what the test is about.
+/// An initial entry that disables the change log, so that its disk usage does not affect the test.
 pub fn without_changes() -> RaftEntry {
     proposal(0, None, Command::Retain(Retention::NONE))
 }
@@ -110,7 +110,7 @@ pub fn try_open_state(
     StateMachine::open(config(dir, purged), Arc::new(NoFunctions))
 }
 
-/// Opens a state that begins a flush when `memtable_bytes_max` bytes are not in its file.
+/// Opens a state that starts a flush at `memtable_bytes_max` unflushed bytes.
 pub fn open_bounded(dir: &Path, memtable_bytes_max: usize) -> (StateMachine, StateReader) {
     let functions = Arc::new(NoFunctions);
     StateMachine::open_bounded(config(dir, None), functions, memtable_bytes_max).unwrap()
@@ -122,8 +122,8 @@ fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
     StateConfig { dir, shard, router, identity, purged }
 }
 
-/// Copies the disk of an open state as a crash at this moment would leave it. The write-ahead log only
-/// grows during the copy, so a flush that runs is in the copy as a whole or not at all.
+/// Copies an open state's files as a crash would leave them. The WAL only grows during the copy, so
+/// a concurrent flush is included either entirely or not at all.
 pub fn crashed_copy(dir: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     std::fs::create_dir(copy.path().join("s0")).unwrap();
@@ -136,7 +136,7 @@ pub fn crashed_copy(dir: &Path) -> tempfile::TempDir {
     copy
 }
 
-/// Closes a state so that its folder can be opened again.
+/// Closes a state so that its directory can be opened again.
 pub async fn close_state(machine: StateMachine, reader: StateReader) {
     drop(machine);
     reader.closed().await;
@@ -147,12 +147,12 @@ pub async fn apply(machine: &mut StateMachine, entries: Vec<RaftEntry>) -> io::R
     machine.apply(futures::stream::iter(entries)).await
 }
 
-/// Appends entries; the receiver tells when they are on disk.
+/// Appends entries. The receiver resolves when they are durable.
 pub async fn append(log: &mut ShardLog, entries: Vec<RaftEntry>) -> Flushed {
     try_append(log, entries).await.unwrap()
 }
 
-/// Does as [`append`], on a log that may have failed.
+/// Like [`append`], for a log that may have failed.
 pub async fn try_append(log: &mut ShardLog, entries: Vec<RaftEntry>) -> io::Result<Flushed> {
     let (done, flushed) = <openraft_rt_tokio::TokioOneshot as openraft_rt::Oneshot>::channel();
     log.append(entries, IOFlushed::<TypeConfig>::signal(done)).await?;
@@ -170,7 +170,7 @@ pub fn value(reader: &StateReader, key: &str) -> Option<String> {
     Some(String::from_utf8(record.value.as_bytes().to_vec()).unwrap())
 }
 
-/// Waits for the hash that the entry of this index asked for.
+/// Waits for the hash requested by the entry at `index`.
 pub async fn verified(reader: &StateReader, index: u64) -> Verification {
     loop {
         match reader.verification(LogIndex::new(index)) {

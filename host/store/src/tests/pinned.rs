@@ -1,5 +1,4 @@
-//! Claims about pinned views: they do not change while the state below them does, and
-//! their gates hold apply back.
+//! Tests that pinned views are unaffected by state changes and that their gates pause apply.
 
 use aspen_core::key::KeyRange;
 use aspen_core::state::Header;
@@ -92,7 +91,7 @@ fn storage_gate_of_a_pinned_view_holds_apply_back() {
         }
         assert_eq!(value(&reader, "k1").as_deref(), Some("41"));
         assert_eq!(all(&view), ((1..=40).collect(), 40));
-        // A refusal keeps no gate, nor does a caller that does not wait for the answer.
+        // The gate is released if the pin is rejected or the caller stops waiting.
         assert_eq!(reader.pin(|_| Some("locked")).await.unwrap().err(), Some("locked"));
         drop(reader.pin(|_| None::<()>).now_or_never());
         apply(&mut machine, puts(81..=120)).await.unwrap();

@@ -1,4 +1,5 @@
-//! A replica alone in its group, through openraft: writes, snapshots, purges, restarts, losses.
+//! Tests a single-replica group through openraft: writes, snapshots, purges, restarts and file
+//! loss.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +23,7 @@ use super::{SHARD, open_log, outcome, proposal, put, run, try_open_state, value}
 use crate::types::{EncodedOutcomes, RaftEntry};
 use crate::{Log, Raft, Snapshot, SnapshotFile, StateReader, TypeConfig, Vote};
 
-/// A network without anybody.
+/// A network with no peers.
 struct Nobody;
 
 fn unreachable() -> Unreachable<TypeConfig> {
@@ -96,7 +97,7 @@ impl Replica {
         Replica { log, raft, reader }
     }
 
-    /// Proposes the content of `entry`; its place in the log is Raft's choice.
+    /// Proposes the content of `entry`. Raft assigns the log index.
     async fn propose(&self, entry: RaftEntry) -> Outcome {
         let EntryPayload::Normal(proposal) = entry.payload else { panic!("not a proposal") };
         let EncodedOutcomes(reply) = self.raft.client_write(proposal).await.unwrap().data;
@@ -110,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// Makes a snapshot and waits until the log behind it is deleted.
+    /// Takes a snapshot and waits until the entries it covers are purged.
     async fn snapshot(&self) {
         let applied = self.reader.status().applied.unwrap();
         self.raft.trigger().snapshot().await.unwrap();
@@ -150,8 +151,8 @@ fn storage_replica_restarts_where_it_was() {
     });
 }
 
-/// Every point at which a replica can lose its state file ends with the same content, rebuilt from
-/// the whole log or from the snapshot and the log after it.
+/// No matter when a replica loses its state file, it rebuilds the same content, from the full log
+/// or from the snapshot and later entries.
 #[test]
 fn storage_replica_rebuilds_a_lost_state() {
     let dir = tempfile::tempdir().unwrap();

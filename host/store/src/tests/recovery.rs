@@ -1,4 +1,4 @@
-//! Claims about states that are lost, damaged, old or another's.
+//! Tests for state files that are missing, corrupt, stale or owned by another replica.
 
 use std::fs;
 use std::path::Path;
@@ -34,22 +34,22 @@ fn state_files(dir: &Path) -> Vec<String> {
     let files = fs::read_dir(dir.join("s0")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     let mut names: Vec<String> =
-        names.filter(|name| name.ends_with(".db") || name.contains("damaged")).collect();
+        names.filter(|name| name.ends_with(".db") || name.contains("corrupt")).collect();
     names.sort();
     names
 }
 
-/// Damages the newest state file as `damage` says.
-fn damage(dir: &Path, damage: impl FnOnce(&mut Vec<u8>)) {
+/// Applies `corruption` to the newest state file.
+fn corruption(dir: &Path, corruption: impl FnOnce(&mut Vec<u8>)) {
     let name = state_files(dir).into_iter().rfind(|name| name.starts_with("state-")).unwrap();
     let path = dir.join("s0").join(name);
     let mut bytes = fs::read(&path).unwrap();
-    damage(&mut bytes);
+    corruption(&mut bytes);
     fs::write(path, bytes).unwrap();
 }
 
-type Damage = fn(&mut Vec<u8>);
-const DAMAGES: [Damage; 4] = [
+type Corruption = fn(&mut Vec<u8>);
+const DAMAGES: [Corruption; 4] = [
     |bytes| bytes.clear(),
     |bytes| bytes.truncate(bytes.len() / 2),
     |bytes| bytes[..16].fill(7),
@@ -73,14 +73,14 @@ fn storage_state_reopens_with_everything_it_applied() {
         assert_eq!(membership.voter_ids().collect::<Vec<_>>(), [1, 2, 3]);
         let record = read(&reader, "a").unwrap();
         assert_eq!((record.version.get(), record.mod_revision.get()), (2, 3));
-        // Request 3 again: the kept outcome, and no third version.
+        // Retrying request 3 returns the stored outcome and does not create a third version.
         apply(&mut machine, vec![put(6, Some(3), "a", "other")]).await.unwrap();
         assert_eq!(value(&reader, "a").as_deref(), Some("3"));
     });
 }
 
 #[test]
-fn storage_damaged_state_is_set_aside_and_rebuilt_from_the_log() {
+fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
     for ruin in DAMAGES {
         let dir = tempfile::tempdir().unwrap();
         run(async {
@@ -88,10 +88,10 @@ fn storage_damaged_state_is_set_aside_and_rebuilt_from_the_log() {
             apply(&mut machine, entries()).await.unwrap();
             close_state(machine, reader).await;
             fs::File::create_new(dir.path().join("s0/state.open")).expect("the stop was clean");
-            damage(dir.path(), ruin);
+            corruption(dir.path(), ruin);
             let (mut machine, reader) = open_state(dir.path());
             assert_eq!(machine.applied_state().await.unwrap().0, None);
-            assert_eq!(state_files(dir.path()), ["state-1.db.damaged", "state-2.db"]);
+            assert_eq!(state_files(dir.path()), ["state-1.db.corrupt", "state-2.db"]);
             apply(&mut machine, entries()).await.unwrap();
             assert_eq!(value(&reader, "a").as_deref(), Some("3"));
         });
@@ -100,7 +100,7 @@ fn storage_damaged_state_is_set_aside_and_rebuilt_from_the_log() {
 
 /// An index repeats the content of rows, and has no checksums.
 #[test]
-fn storage_key_that_changed_in_the_index_of_leases_is_damage() {
+fn storage_key_that_changed_in_the_index_of_leases_is_corruption() {
     let places = |bytes: &[u8]| {
         let at = bytes.windows(6).enumerate();
         at.filter(|(_, found)| found == b"leased").map(|(at, _)| at).collect::<Vec<_>>()
@@ -115,12 +115,12 @@ fn storage_key_that_changed_in_the_index_of_leases_is_damage() {
             let command = Command::Transact(Transact::writes([set.clone()]));
             apply(&mut machine, vec![without_changes(), proposal(1, None, command)]).await.unwrap();
             close_state(machine, reader).await;
-            damage(dir.path(), |bytes| {
+            corruption(dir.path(), |bytes| {
                 let places = places(bytes);
                 assert_eq!(places.len(), 2, "in the table and in the index");
                 bytes[places[place]] ^= 0x55;
             });
-            // After a clean stop: rows are compared when they are read, the index at once.
+            // After a clean shutdown, rows are verified on read, but the index is verified on open.
             let (mut machine, _reader) = open_state(dir.path());
             assert_eq!(machine.applied_state().await.unwrap().0, None, "place {place}");
         });
@@ -128,7 +128,7 @@ fn storage_key_that_changed_in_the_index_of_leases_is_damage() {
 }
 
 #[test]
-fn storage_damaged_state_is_restored_from_its_snapshot() {
+fn storage_corrupt_state_is_restored_from_its_snapshot() {
     for ruin in DAMAGES {
         let dir = tempfile::tempdir().unwrap();
         run(async {
@@ -138,7 +138,7 @@ fn storage_damaged_state_is_restored_from_its_snapshot() {
             apply(&mut machine, vec![put(6, None, "late", "x")]).await.unwrap();
             close_state(machine, reader).await;
             fs::write(dir.path().join("s0/state.open"), []).unwrap();
-            damage(dir.path(), ruin);
+            corruption(dir.path(), ruin);
             let opened = try_open_state(dir.path(), Some(log_id(1, 4)));
             let (mut machine, reader) = opened.unwrap();
             assert_eq!(machine.applied_state().await.unwrap().0, Some(log_id(1, 5)));
@@ -157,7 +157,7 @@ fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
         apply(&mut machine, entries()).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         close_state(machine, reader).await;
-        damage(dir.path(), |bytes| bytes.clear());
+        corruption(dir.path(), |bytes| bytes.clear());
         let files = state_files(dir.path());
         let snapshot = files.iter().find(|name| name.starts_with("snapshot-")).unwrap();
         let snapshot = dir.path().join("s0").join(snapshot);
@@ -167,7 +167,7 @@ fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
         fs::write(&snapshot, bytes).unwrap();
         let error = try_open_state(dir.path(), Some(log_id(1, 4))).err().unwrap();
         assert!(matches!(error, StoreError::StateLost { purged, .. } if purged.index == 4));
-        assert!(error.to_string().contains("join it anew"), "{error}");
+        assert!(error.to_string().contains("join it again"), "{error}");
     });
 }
 
@@ -175,7 +175,7 @@ fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
 fn storage_state_behind_the_purged_log_is_restored_from_its_snapshot() {
     let (dir, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
-        // A power cut may take the state back to any earlier batch: here to none at all.
+        // A power failure may roll the state back to any earlier batch, in this case to empty.
         let (machine, reader) = open_state(old.path());
         close_state(machine, reader).await;
         let (mut machine, reader) = open_state(dir.path());
@@ -245,7 +245,7 @@ fn storage_entry_that_cannot_be_decoded_stops_the_replica() {
         let bad = super::normal(1, 7, bytes::Bytes::from_static(b"\x09junk"));
         let batch = vec![put(6, None, "a", "half"), bad];
         let error = apply(&mut machine, batch).await.unwrap_err().to_string();
-        assert!(error.contains("entry 7") && error.contains("form 9"), "{error}");
+        assert!(error.contains("entry 7") && error.contains("format 9"), "{error}");
         assert_eq!(reader.status().failed, Some(error.clone()));
         assert_eq!(value(&reader, "a").as_deref(), Some("3"), "the batch is rolled back");
         let again = apply(&mut machine, vec![put(6, None, "a", "x")]).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Claims about snapshots: built while apply goes on, sent in chunks, installed whole or not at all.
+//! Tests that snapshots are built concurrently with apply, sent in chunks and installed atomically.
 
 use std::fs;
 
@@ -44,7 +44,7 @@ fn storage_snapshot_moves_a_state_to_another_replica() {
         assert_eq!(value(&reader, "stale").as_deref(), Some("x"));
         let file = send(&built.snapshot, &reader, |_, _| {}).unwrap().finish().await.unwrap();
         follower.install_snapshot(&built.meta, file).await.unwrap();
-        // The reader from before goes on with the new content.
+        // The existing reader sees the new content.
         assert_eq!(value(&reader, "k0500").as_deref(), Some("500"));
         assert_eq!((value(&reader, "stale"), value(&reader, "k0501")), (None, None));
         apply(&mut follower, puts(501..=600)).await.unwrap();
@@ -88,7 +88,7 @@ fn storage_snapshot_of_a_large_state_waits_until_the_log_has_grown() {
 }
 
 #[test]
-fn storage_snapshot_damaged_in_transit_is_refused() {
+fn storage_snapshot_corrupt_in_transit_is_refused() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
         let (mut leader, _) = open_state(from.path());
@@ -103,7 +103,7 @@ fn storage_snapshot_damaged_in_transit_is_refused() {
         });
         for receiver in [flipped, cut] {
             let error = receiver.unwrap().finish().await.unwrap_err();
-            assert!(matches!(error, StoreError::SnapshotDamaged { .. }), "{error}");
+            assert!(matches!(error, StoreError::SnapshotCorrupt { .. }), "{error}");
         }
         let longer = send(&file, &reader, |_, chunk| chunk.resize(1001, 0));
         let mut gap = reader.receive_snapshot(file.bytes, file.checksum).unwrap();
@@ -113,7 +113,7 @@ fn storage_snapshot_damaged_in_transit_is_refused() {
         let gap_error = gap.write(11, &file.read_chunk(11, 10).unwrap()).unwrap_err();
         drop(gap);
         for error in [longer.map(|_| ()).unwrap_err(), gap_error] {
-            assert!(matches!(error, StoreError::SnapshotDamaged { .. }), "{error}");
+            assert!(matches!(error, StoreError::SnapshotCorrupt { .. }), "{error}");
         }
         let left = fs::read_dir(to.path().join("s0")).unwrap();
         let left = left.filter(|file| {
@@ -131,15 +131,15 @@ fn storage_snapshot_leftovers_are_deleted_at_start() {
         apply(&mut machine, puts(1..=10)).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         close_state(machine, reader).await;
-        let folder = dir.path().join("s0");
+        let directory = dir.path().join("s0");
         let leftovers =
             ["incoming-9.db", "snapshot-8.db", "snapshot.meta.new", "state-9.db.new", "state-0.db"];
         for name in leftovers {
-            fs::write(folder.join(name), b"half").unwrap();
+            fs::write(directory.join(name), b"half").unwrap();
         }
         let (mut machine, reader) = open_state(dir.path());
         for name in leftovers {
-            assert!(!folder.join(name).exists(), "{name}");
+            assert!(!directory.join(name).exists(), "{name}");
         }
         assert_eq!(value(&reader, "k0010").as_deref(), Some("10"));
         let current = machine.get_current_snapshot().await.unwrap().unwrap();
@@ -187,7 +187,7 @@ fn storage_snapshot_is_outgrown_only_by_a_much_smaller_state() {
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         assert!(!reader.has_outgrown_snapshot());
         apply(&mut machine, fill(20, "v")).await.unwrap();
-        reader.tidy().await;
+        reader.vacuum().await;
         assert!(reader.has_outgrown_snapshot());
     });
 }

@@ -1,6 +1,6 @@
-//! Claims about the hash of a whole state: a change on the disk behind its back is seen, damage
-//! stops the replica, and a result says which entry it is of. That the hash is that of the model,
-//! whatever was flushed, reopened or moved, is in `equality.rs`.
+//! Tests for full state hashes: external changes on disk are detected, corruption stops the
+//! replica, and each result identifies its entry. `equality.rs` tests that the hash matches the
+//! model's after flushing, reopening and moving.
 
 use std::path::Path;
 
@@ -71,9 +71,9 @@ fn storage_value_that_changed_with_its_checksum_changes_the_hash() {
 }
 
 #[test]
-fn storage_damaged_row_is_told_and_stops_the_replica_until_it_is_rebuilt() {
-    // A row of a key, and one of a resident part, which was read when the state was opened.
-    for (damage, what) in [
+fn storage_corrupt_row_is_reported_and_stops_the_replica_until_it_is_rebuilt() {
+    // Corrupt a key's row, and a resident row that was loaded on open.
+    for (corruption, what) in [
         ("UPDATE kv SET value = x'00' WHERE key = x'6b37'", "scanning keys"),
         ("UPDATE large SET value = x'00' WHERE key = x'6c61726765'", "scanning keys"),
         ("UPDATE session SET used = used + 1", "reading what lives in memory"),
@@ -86,11 +86,11 @@ fn storage_damaged_row_is_told_and_stops_the_replica_until_it_is_rebuilt() {
             log.push(put(100, None, "large", &"l".repeat(INLINE_BYTES_MAX)));
             apply(&mut machine, log.clone()).await.unwrap();
             machine.flush().await.unwrap();
-            assert!(file(dir.path()).execute(damage, []).unwrap() > 0);
+            assert!(file(dir.path()).execute(corruption, []).unwrap() > 0);
             log.push(verify(101));
             apply(&mut machine, vec![verify(101)]).await.unwrap();
             let Verification::Failed { reason } = verified(&reader, 101).await else {
-                panic!("it is damaged")
+                panic!("it is corrupt")
             };
             let expected = format!("verifying: {what} failed: ");
             assert!(reason.starts_with(&expected) && reason.contains("checksum"), "{reason}");
@@ -117,7 +117,7 @@ fn storage_hash_is_known_for_the_entries_that_asked_last() {
         apply(&mut machine, puts(1..=50)).await.unwrap();
         assert_eq!(of(50), Verification::Unknown);
         assert_eq!(of(51), Verification::Behind { applied: LogIndex::new(50) });
-        // In one batch, so that some are asked for before others are done.
+        // Use one batch, so that some requests arrive before earlier ones finish.
         let last = 50 + VERIFICATIONS_MAX as u64 + 3;
         apply(&mut machine, (51..=last).map(verify).collect()).await.unwrap();
         let kept = last - VERIFICATIONS_MAX as u64 + 1;
@@ -152,7 +152,7 @@ fn storage_hash_is_of_its_entry_though_a_snapshot_takes_the_place_of_the_file() 
         apply(&mut machine, log(1..=100)).await.unwrap();
         machine.install_snapshot(&built.meta, file).await.unwrap();
         assert_eq!(verified(&reader, 101).await, Verification::Done(at_101));
-        // The state from the snapshot is the same from there on.
+        // The state restored from the snapshot matches from that point on.
         let both =
             (hash(&mut machine, &reader, 301).await, hash(&mut ahead, &ahead_reader, 301).await);
         assert_eq!(both.0, both.1);

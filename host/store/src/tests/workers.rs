@@ -1,4 +1,4 @@
-//! Workers that share threads: none waits for ever for another, and a panic is one worker's own.
+//! Tests that pooled workers do not starve each other and that panics are isolated.
 
 use std::sync::mpsc as blocking;
 
@@ -24,7 +24,7 @@ fn storage_workers_that_wait_leave_the_threads_to_others() {
         };
         workers.push((sender, Pool::Apply.spawn(work).unwrap()));
     }
-    // The last first: those that have not been asked wait all the time.
+    // Send in reverse order, so that the earlier workers are still waiting.
     for (number, (sender, _)) in workers.iter().enumerate().rev() {
         sender.try_send(()).unwrap();
         assert_eq!(answered.recv().unwrap(), number);

@@ -1,12 +1,12 @@
-//! Every acknowledged write exists, and happened once.
+//! Every acknowledged write is applied exactly once.
 //!
-//! A key that one client alone increments: its number is at least the increments acknowledged, and at
-//! most those and the ones of unknown outcome. Its version counts its writes, so it must say the
-//! same, and no number may be lower than one seen before.
+//! Each counter has a single writer. Its value must be at least the number of acknowledged
+//! increments, and at most that number plus the increments with unknown outcomes. The key's version
+//! must agree, and the value must never decrease.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The increments of one client's counter. A clone is another handle.
+/// Tracks the increments of one client's counter. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Tally(Arc<Mutex<Counts>>);
 
@@ -19,22 +19,22 @@ struct Counts {
 }
 
 impl Tally {
-    /// An increment is sent.
+    /// Records that an increment was sent.
     pub fn sent(&self) {
         self.lock().unknown += 1;
     }
 
-    /// An increment that was sent is acknowledged.
+    /// Records that an increment was acknowledged.
     pub fn acknowledged(&self) {
         let mut counts = self.lock();
         counts.unknown -= 1;
         counts.acknowledged += 1;
     }
 
-    /// The counter is read; nothing is under way that was not sent before.
+    /// Checks a read of the counter. All in-flight increments must have been recorded as sent.
     ///
     /// # Panics
-    /// If it cannot be so.
+    /// Panics if the value is impossible.
     pub fn check(&self, key: &str, found: u64) {
         let mut counts = self.lock();
         let Counts { acknowledged, unknown, seen } = *counts;

@@ -1,13 +1,13 @@
 //! Entry time is near true time, whatever the clock of one machine says.
 //!
-//! True time is that of the simulation, which a client reads without error. Leaves out entries that are late:
-//! time may lag after an outage.
+//! True time is the simulation's clock, which clients read exactly. Out of scope: lagging entry
+//! times, which are allowed after an outage.
 
 use std::time::SystemTime;
 
 use aspen_client::Timestamp;
 
-/// An entry of this time has just been answered.
+/// Checks the timestamp of an entry that was just acknowledged.
 ///
 /// # Panics
 /// If the entry is further ahead of true time than `ahead_ms_max`.

@@ -1,4 +1,4 @@
-//! Nothing is left that should be gone, and every replica holds the same of the rest.
+//! No resources are leaked, and all replicas hold the same live resources.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use madsim::time::{sleep, timeout};
 
 use crate::sim::cluster::SimCluster;
 
-/// Longer than any lease that a workload leaves behind, with clocks that jumped.
+/// Longer than any lease that a workload leaves behind, allowing for clock jumps.
 const EXPIRE_WAIT: Duration = Duration::from_secs(60);
 
-/// Waits until all leases, and all transactions across shards, are over on every replica.
+/// Waits until no replica has any leases or cross-shard transactions.
 ///
 /// # Panics
-/// If one stays.
+/// Panics if any remain.
 pub async fn nothing_stays(cluster: &SimCluster) {
     let stays = |held: &HeldResources| held.leases + held.prepared + held.commits > 0;
     let gone = async {
@@ -41,7 +41,7 @@ pub async fn sessions(cluster: &SimCluster) {
     }
 }
 
-/// By shard and node.
+/// Returns the held resources by shard and node.
 async fn held(cluster: &SimCluster) -> BTreeMap<(ShardId, u64), HeldResources> {
     let mut all = BTreeMap::new();
     for node in cluster.nodes() {

@@ -1,15 +1,15 @@
-//! A key goes with its lease, by entry time and nothing else.
+//! A key expires with its lease, based only on entry time.
 //!
-//! A read of the key in an entry of the log tells the entry's time as well: the key is there if
-//! that is before the time at which the lease is over, and gone if it is not. After a gap in the service of
-//! the shard the key may stay for longer, but not for ever: see `leaks.rs`.
+//! A read through the log also returns the entry's time. The key must exist if and only if that
+//! time precedes the lease's expiry. After a shard outage the key may live longer, but not forever
+//! (see `leaks.rs`).
 
 use aspen_client::Timestamp;
 
-/// A key with a lease that is over at `due`, unless it was kept alive since, was read at `time`.
+/// Checks a read at `time` of a key whose lease expires at `due` unless renewed.
 ///
 /// # Panics
-/// If the key goes too early, or stays too long on a shard whose service is steady.
+/// Panics if the key expires early, or expires late on a shard that had no outage.
 pub fn check(key: &str, is_there: bool, time: Timestamp, due: Timestamp, is_steady: bool) {
     let rest = due.get() as i64 - time.get() as i64;
     let is_right = is_there == (rest > 0) || (is_there && !is_steady);

@@ -1,12 +1,12 @@
-//! Appends to a list are in one order, each of them once.
+//! Appends to a list are totally ordered and applied once.
 //!
-//! Every list that was read is the beginning of every longer one; an element that was acknowledged is
-//! in it, and no element is in it twice. Source of the workload: Kingsbury and Alvaro, "Elle", 2020.
+//! Every list that was read is a prefix of every longer one, acknowledged elements are present, and
+//! no element appears twice. The workload is from Kingsbury and Alvaro, "Elle", 2020.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The longest read and the acknowledged appends of one list. A clone is another handle.
+/// A list's longest read and acknowledged appends. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct ListTally(Arc<Mutex<ListReads>>);
 
@@ -18,15 +18,15 @@ struct ListReads {
 }
 
 impl ListTally {
-    /// Notes that an append was acknowledged.
+    /// Records that an append was acknowledged.
     pub fn acknowledged(&self, element: &str) {
         self.lock().acknowledged.insert(element.to_string());
     }
 
-    /// Compares a read of the list with everything noted before.
+    /// Checks a read of the list against all earlier observations.
     ///
     /// # Panics
-    /// If the read contradicts it.
+    /// Panics if the read contradicts them.
     pub fn check(&self, list: &[String]) {
         let mut known = self.lock();
         let common = list.len().min(known.longest.len());
@@ -39,7 +39,7 @@ impl ListTally {
         }
     }
 
-    /// As [`Self::check`], once nothing is under way: everything acknowledged exists.
+    /// Like [`Self::check`], but also requires every acknowledged append. Nothing may be in flight.
     pub fn check_end(&self, list: &[String]) {
         self.check(list);
         let found: BTreeSet<String> = list.iter().cloned().collect();

@@ -1,4 +1,4 @@
-//! Once everything is mended, every shard serves within bounded time.
+//! Once all faults are healed, every shard becomes available within a bounded time.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const SERVE_WAIT: Duration = Duration::from_secs(20);
 /// Writes to and reads from every shard.
 ///
 /// # Panics
-/// If one does not serve within [`SERVE_WAIT`].
+/// Panics if a shard is not available within [`SERVE_WAIT`].
 pub async fn check(client: &Client, shards: u16) {
     for shard in 0..shards {
         let router = aspen_core::placement::ShardRouter::new(shards).expect("a number of shards");

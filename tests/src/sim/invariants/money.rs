@@ -1,11 +1,11 @@
-//! Transfers neither make nor lose money.
+//! Transfers preserve the total balance.
 
 use aspen_client::Item;
 
-/// The sum of all balances, 8 bytes little endian each, is `wanted`.
+/// Checks that the balances (8 bytes each, little-endian) add up to `wanted`.
 ///
 /// # Panics
-/// If it is not.
+/// Panics if the total differs.
 pub fn check(accounts: &[Item], wanted: u64) {
     let cents = |item: &Item| {
         let bytes = item.record.value.as_bytes();

@@ -1,7 +1,7 @@
 //! Revisions follow the log, and log and state agree.
 //!
-//! An entry has one revision on every replica, later entries have none that is lower, no replica has
-//! applied what is not in its log, and no snapshot holds what was not applied.
+//! An entry has the same revision on every replica, revisions never decrease, a replica applies
+//! only entries in its log, and a snapshot contains only applied entries.
 
 use std::collections::BTreeMap;
 

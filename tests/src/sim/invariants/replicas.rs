@@ -1,5 +1,4 @@
-//! Two replicas that applied the same entries have computed the same, and store the same in the end,
-//! row by row.
+//! Replicas that applied the same entries have the same digest, and end up with identical rows.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +7,11 @@ use aspen_core::digest::Digest;
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
 use aspen_core::protocol::ReplicaStatus;
 
-/// The first digest seen of each entry.
+/// The first digest observed for each entry.
 #[derive(Default)]
 pub struct Replicas {
     digests: BTreeMap<(ShardId, LogIndex), Digest>,
-    /// Of the one that computes otherwise.
+    /// The digests of the deliberately divergent replica.
     others: BTreeMap<(ShardId, LogIndex), Digest>,
 }
 
@@ -20,7 +19,7 @@ impl Replicas {
     /// Compares a replica with those seen before.
     pub fn look(&mut self, node: NodeId, status: &ReplicaStatus) {
         let ReplicaStatus { shard, applied, digest, failed, .. } = status;
-        // A replica that has stopped holds what it had; one that was found wrong is known to be.
+        // Skip failed replicas: their state is either frozen or already known to be wrong.
         if failed.is_some() {
             return;
         }
@@ -31,14 +30,13 @@ impl Replicas {
         );
     }
 
-    /// Notes the results of a replica that is known to compute otherwise.
+    /// Records the digest of a deliberately divergent replica.
     pub fn note(&mut self, _node: NodeId, status: &ReplicaStatus) {
         self.others.insert((status.shard, status.applied), status.digest);
     }
 
-    /// Returns the entries at which that replica parted from the others, as far as seen: the last at which
-    /// they were equal, and the first after it at which they were not. (A snapshot that it was sent
-    /// can have made it equal again.)
+    /// Returns where that replica diverged: the last entry seen to match, and the first later entry
+    /// seen to differ. (Installing a snapshot may have made it match again.)
     pub fn parted(&self, shard: ShardId) -> (LogIndex, Option<LogIndex>) {
         let (mut equal, mut first) = (LogIndex::default(), None);
         for ((of, index), digest) in &self.others {
@@ -52,14 +50,14 @@ impl Replicas {
     }
 }
 
-/// The number of times that a shard is asked: messages still get lost, a replica that does not answer
-/// twice is given up, and one that was behind may get past the entry by a snapshot.
+/// Maximum attempts per shard. Messages are still being lost, a replica is skipped after two missed
+/// responses, and a lagging replica may skip the entry by installing a snapshot.
 const ASKED_MAX: usize = 10;
 
-/// Lets every replica read and hash its whole state.
+/// Has every replica read and hash its entire state.
 ///
 /// # Panics
-/// If one has other rows than the others, or a damaged one, or never answers.
+/// Panics if a replica has different or corrupt rows, or never responds.
 pub async fn stored_alike(client: &Client, shards: u16) {
     for shard in (0..shards).map(ShardId::new) {
         let mut asked = 0;
@@ -70,13 +68,14 @@ pub async fn stored_alike(client: &Client, shards: u16) {
             if verified.is_equal() {
                 break;
             }
-            let may_tell_later = |replica: &ReplicaVerification| {
+            let may_deliver_later = |replica: &ReplicaVerification| {
                 matches!(
                     replica.found,
                     Ok(_) | Err(VerificationError::NotReached { .. } | VerificationError::Gone)
                 )
             };
-            let is_asked_again = verified.replicas.iter().all(may_tell_later) && asked < ASKED_MAX;
+            let is_asked_again =
+                verified.replicas.iter().all(may_deliver_later) && asked < ASKED_MAX;
             let is_alike = verified.differing().is_empty() && is_asked_again;
             assert!(is_alike, "replicas: what is stored differs: {verified:?}");
         }

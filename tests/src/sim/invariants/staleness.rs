@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use madsim::time::Instant;
 
-/// The moments at which one client's writes of rising numbers were acknowledged.
+/// The times at which a client's writes of increasing numbers were acknowledged.
 #[derive(Debug, Default)]
 pub struct Acknowledgements {
     writes: VecDeque<(Instant, u64)>,
 }
 
 impl Acknowledgements {
-    /// `number` is acknowledged now.
+    /// Records that `number` was just acknowledged.
     pub fn note(&mut self, number: u64) {
         self.writes.push_back((Instant::now(), number));
     }
 
-    /// A read that began at `begun`, with an answer that may be `bound` old, found `number`.
+    /// Checks a read that started at `begun` with maximum staleness `bound` and returned `number`.
     ///
     /// # Panics
-    /// If it is older.
+    /// Panics if the value is too stale.
     pub fn check(&self, begun: Instant, bound: Duration, number: u64) {
         let is_due = |(at, _): &&(Instant, u64)| *at + bound < begun;
         let due = self.writes.iter().rev().find(is_due).map_or(0, |(_, number)| *number);

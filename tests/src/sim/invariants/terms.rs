@@ -1,10 +1,9 @@
-//! Leaders follow each other in one order, and who led never follows an earlier one, also after a
+//! Leaders are totally ordered, and a former leader never follows an earlier one, even after a
 //! crash.
 //!
-//! The order is that of openraft's leader ids: by term, then by node. So a term may have several
-//! leaders, each of which deposes the one before, and the safety that Raft gets from one leader per
-//! term rests on the order (openraft, `leader_id_adv`). Others than the leader may show a term
-//! before their vote for it is on disk.
+//! openraft orders leader ids by term, then by node. A term may therefore have several leaders,
+//! each deposing the previous one, and safety relies on this order instead of Raft's one leader per
+//! term (openraft, `leader_id_adv`). A non-leader may report a term before its vote is durable.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +21,12 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Nothing seen yet. Changes of leaders go to `trace`.
+    /// Creates an empty tracker that logs leader changes to `trace`.
     pub fn new(trace: Trace) -> Terms {
         Terms { trace, seen: BTreeMap::new(), led: BTreeMap::new() }
     }
 
-    /// Forgets the terms in which a node led, as a node does that is restored from a copy.
+    /// Forgets the terms in which a node led, as happens when the node is restored from a copy.
     pub fn forget(&mut self, node: NodeId) {
         self.led.retain(|(of, _), _| *of != node);
     }
@@ -39,7 +38,7 @@ impl Terms {
         if before == Some((term, leader)) {
             return;
         }
-        // A node that joins with the id of one that left has everything before it.
+        // A node that reuses a departed node's id starts from scratch.
         if term == 0 {
             self.led.remove(&(node, shard));
         }

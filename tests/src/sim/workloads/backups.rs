@@ -1,5 +1,5 @@
-//! A followed backup, in memory: everything as of one moment, and all changes since then up to marks. Whatever moment is
-//! restored from them must be what the store says of that moment.
+//! An in-memory continuous backup: a snapshot plus all later changes up to a watermark. Any
+//! restored point in time must match a historical read of the store.
 
 use std::collections::BTreeMap;
 
@@ -11,25 +11,25 @@ use aspen_core::change::ChangeSet;
 
 use crate::sim::site::Worker;
 
-/// Marks after which the watch begins anew from its token, as in another process.
+/// The number of watermarks after which the watch restarts from its token, as a new process would.
 const MARKS: usize = 5;
 
 struct Backup {
     time: Timestamp,
     records: BTreeMap<Key, Record>,
     changes: Vec<ChangeSet>,
-    /// All changes up to this time are there.
+    /// The backup contains all changes up to this time.
     until: Timestamp,
     token: WatchToken,
 }
 
-/// Makes backups for as long as there is work.
+/// Takes backups while the workload runs.
 pub async fn back_up(worker: Worker) {
     let (mut backup, mut compared) = (None, 0);
-    while worker.goes_on().await {
+    while worker.continues().await {
         match follow(&worker, &mut backup, &mut compared).await {
             Ok(()) => {}
-            // Beside large values no changes are kept.
+            // Runs with large values retain no changes.
             Err(RequestError::Compacted { horizon, .. }) => {
                 assert!(horizon.is_none(), "backup: changes are missing");
                 return;
@@ -45,7 +45,7 @@ async fn scan(worker: &Worker, time: Timestamp) -> Result<Vec<Item>, RequestErro
     worker.client.scan(KeyRange::all(), options).await
 }
 
-/// Begins a backup, or goes on with one, and compares some of its moments.
+/// Starts or resumes a backup, and checks several points in time.
 async fn follow(
     worker: &Worker,
     backup: &mut Option<Backup>,
@@ -91,7 +91,7 @@ impl Backup {
                 records.remove(&change.key);
                 continue;
             };
-            // A change of the lease alone does not bring the value.
+            // A lease-only change does not include the value.
             after.value = after.value.or_else(|| Some(records[&change.key].value.clone()));
             records.extend(after.record().map(|record| (change.key.clone(), record)));
         }

@@ -3,7 +3,7 @@
 use aspen_client::{CallError, Client, KeyRange, ScanOptions, TransactionError, Val};
 
 use crate::sim::invariants::money;
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 /// One tag: all accounts live on one shard.
 const TAG: &str = "{bank}";
@@ -15,7 +15,7 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     insist(|| client.upload("bank", component.clone())).await;
     for account in 0..ACCOUNTS {
         let args = [Val::String(name(account)), Val::U64(CENTS)];
-        // A repeat after a lost session finds the account open.
+        // A retry after a lost session finds the account already open.
         while let Err(error) = client.call("bank", "open", TAG, &args).await {
             if matches!(error, CallError::Aborted { .. }) {
                 break;
@@ -24,7 +24,7 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     }
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..3).map(|_| site.client(work)).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
@@ -32,7 +32,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             money::check(&accounts, ACCOUNTS * CENTS);
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 fn name(number: u64) -> String {
@@ -48,7 +48,7 @@ async fn audit(client: &Client) -> Result<Vec<aspen_client::Item>, aspen_client:
 }
 
 async fn work(worker: Worker) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         let account = || rand::random_range(0..ACCOUNTS);
         let (from, to, cents) = (account(), account(), rand::random_range(1..CENTS));
         match rand::random_range(0..10) {
@@ -68,7 +68,7 @@ async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
     match worker.client.call("bank", "transfer", TAG, &args).await {
         Ok(reply) => worker.note(format_args!("call {from} to {to} {cents} at {}", reply.revision)),
-        // Too few cents, or from an account to itself; or nobody can tell.
+        // Insufficient funds, a self-transfer, or an unknown outcome.
         Err(error @ (CallError::Aborted { .. } | CallError::CallRequest { .. })) => {
             worker.note(format_args!("call {from} to {to} {cents}: {error}"));
         }

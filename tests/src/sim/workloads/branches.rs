@@ -1,5 +1,5 @@
-//! A bank with branches: transfers and audits across shards, as functions and as transactions, and
-//! audits by scans of one moment and by transactions that scan all shards.
+//! A bank with branches: cross-shard transfers and audits using functions, transactions and
+//! snapshot scans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -13,7 +13,7 @@ use aspen_client::{
 };
 use madsim::time::{sleep, timeout};
 
-use crate::sim::site::{PATIENCE, Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, insist};
 use crate::sim::workloads::backups;
 
 const ACCOUNTS: u64 = 8;
@@ -38,7 +38,7 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     }
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let mut clients: Vec<_> = (0..3).map(|_| site.client(work)).collect();
     clients.push(site.client(follow));
     clients.push(site.client(backups::back_up));
@@ -46,13 +46,14 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
         Box::pin(async move {
             let cents = insist(|| audit(&client)).await;
             assert_eq!(cents, ACCOUNTS * CENTS, "money: at the end");
-            // In one run of eight, for a minute at rest costs as much as the rest.
+            // Do this in one run out of eight, because an idle minute costs as much as the rest of
+            // the run.
             if rand::random_range(0..8) == 0 {
                 expire(&client).await;
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn balance(t: &Transaction, account: u64) -> Result<u64, TransactionError> {
@@ -60,8 +61,7 @@ async fn balance(t: &Transaction, account: u64) -> Result<u64, TransactionError>
     Ok(u64::from_le_bytes(value.as_bytes().try_into().expect("a balance has 8 bytes")))
 }
 
-/// As [`audit`], by a range of all shards; what it found is written, so that it is a transaction that
-/// writes what it read.
+/// Like [`audit`], but scans a range on all shards and writes the result in the same transaction.
 async fn audit_range(client: &Client) -> Result<(u64, u64), TransactionError> {
     let audit = client.transact(|t| async move {
         let accounts = t.scan(KeyRange::prefix("account/branch-"), 0).await?;
@@ -75,7 +75,7 @@ async fn audit_range(client: &Client) -> Result<(u64, u64), TransactionError> {
     Ok(audit.await?.value)
 }
 
-/// The sum of all accounts, read at one moment.
+/// The sum of all accounts, read from one snapshot.
 async fn audit(client: &Client) -> Result<u64, TransactionError> {
     let audit = client.transact(|t| async move {
         let mut sum = 0;
@@ -99,7 +99,7 @@ async fn audit_read(client: &Client) -> Result<u64, RequestError> {
 
 async fn work(worker: Worker) {
     let acknowledged = Mutex::default();
-    while worker.goes_on().await {
+    while worker.continues().await {
         match rand::random_range(0..10) {
             0 => {
                 scan(&worker).await;
@@ -141,10 +141,10 @@ async fn work(worker: Worker) {
     }
 }
 
-/// An audit by a consistent scan, of now or of a moment in the last seconds.
+/// Audits with a consistent scan, either current or as of a few seconds ago.
 async fn scan(worker: &Worker) {
     let options = match rand::random_bool(0.5) {
-        true => ScanOptions { one_moment: true, ..ScanOptions::default() },
+        true => ScanOptions { snapshot: true, ..ScanOptions::default() },
         false => match past(worker).await {
             Some(at) => ScanOptions { at: Some(at), ..ScanOptions::default() },
             None => return,
@@ -164,7 +164,7 @@ async fn scan(worker: &Worker) {
     }
 }
 
-/// Returns a moment in the last seconds, by the time of some shard.
+/// Returns a timestamp within the last few seconds of some shard's clock.
 async fn past(worker: &Worker) -> Option<At> {
     let key = Key::try_from(format!("time/{}", rand::random::<u8>()).as_str()).ok()?;
     let now = worker.client.write(Transact::writes([WriteOp::Delete { key }])).await.ok()?.time;
@@ -172,10 +172,10 @@ async fn past(worker: &Worker) -> Option<At> {
     Some(At::Time(Timestamp::new(now.get().saturating_sub(ago))))
 }
 
-/// Keeps a copy of the balances, made of consistent cuts alone: after each of them all money is there.
+/// Maintains a copy of the balances from consistent cuts, and checks the total after each cut.
 async fn follow(worker: Worker) {
     let (mut cents, mut from) = (BTreeMap::new(), WatchFrom::Start);
-    while worker.goes_on().await {
+    while worker.continues().await {
         let options = WatchOptions { from: from.clone(), ..WatchOptions::default() };
         let range = KeyRange::prefix("account/branch-");
         let Ok(mut cuts) = worker.client.watch_cuts(range, options).await else { continue };
@@ -183,7 +183,7 @@ async fn follow(worker: Worker) {
             let cut = match timeout(Duration::from_secs(1), cuts.next()).await {
                 Ok(Ok(cut)) => cut,
                 Ok(Err(error)) => {
-                    // Beside large values no changes are kept.
+                    // Runs with large values retain no changes.
                     let is_gone = matches!(error, RequestError::Compacted { horizon: Some(_), .. });
                     assert!(!is_gone, "cuts: changes are missing: {error}");
                     break;
@@ -203,9 +203,8 @@ async fn follow(worker: Worker) {
     worker.note(format_args!("followed {} accounts", cents.len()));
 }
 
-/// Writes pairs, a second key when the first is acknowledged, while consistent scans look, and
-/// transactions that scan. None may
-/// see a second without its first, or miss what was acknowledged before it began.
+/// Writes pairs of keys in sequence during consistent and transactional scans. No scan may see a
+/// second key without the first, or miss a write acknowledged before it began.
 async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
     let is_over = AtomicBool::new(false);
     let write = async {
@@ -213,7 +212,7 @@ async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
             let pair: u64 = rand::random();
             for half in 1..=2 {
                 let key = format!("note/{pair:016x}/{half}");
-                // Nobody knows if the key exists, so nothing may follow from it.
+                // The key may or may not exist, so nothing can be inferred from it.
                 if worker.client.put(&key, "").await.is_err() {
                     return;
                 }
@@ -234,12 +233,12 @@ async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
 async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     let at = if rand::random_range(0..3) == 0 { past(worker).await } else { None };
     if at.is_some() {
-        // They may be later than that moment.
+        // They may be later than that timestamp.
         acknowledged.clear();
     }
     let found = match at.is_some() || rand::random_bool(0.5) {
         true => {
-            let options = ScanOptions { one_moment: at.is_none(), at, ..ScanOptions::default() };
+            let options = ScanOptions { snapshot: at.is_none(), at, ..ScanOptions::default() };
             let scan = worker.client.scan(KeyRange::prefix("note/"), options).await;
             scan.map(|items| items.into_iter().map(|item| item.key).collect())
                 .map_err(|error| error.to_string())
@@ -264,7 +263,7 @@ async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     assert_eq!(alone, None, "a scan sees what came later and not what came first");
 }
 
-/// A view that nobody reads is closed.
+/// An idle view is closed.
 async fn expire(client: &Client) {
     for part in 0..4 {
         let keys = (0..1000).map(|n| format!("{{idle}}/{part}{n:03}"));
@@ -272,11 +271,11 @@ async fn expire(client: &Client) {
         let some = some.build().expect("within the limits");
         insist(|| client.write(some.clone())).await;
     }
-    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
     let mut scan = insist(|| client.scan_stream(KeyRange::prefix("{idle}/"), options)).await;
-    // The first page is asked for already, again and again if it gets lost: so long the view is read.
+    // The first page is already requested, and its retries keep the view alive.
     sleep(PATIENCE + Duration::from_secs(62)).await;
-    // Two pages at most came before.
+    // At most two pages were fetched earlier.
     let mut found = 0;
     let lost = loop {
         match scan.next_page().await {
@@ -291,7 +290,7 @@ async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
     match worker.client.call_across("bank", "transfer", key(from), &args).await {
         Ok(_) => worker.note(format_args!("called {from} to {to} {cents}")),
-        // Too few cents, or from an account to itself; or nobody can tell.
+        // Insufficient funds, a self-transfer, or an unknown outcome.
         Err(error @ (CallError::Aborted { .. } | CallError::CallRequest { .. })) => {
             worker.note(format_args!("called {from} to {to} {cents}: {error}"));
         }

@@ -1,5 +1,5 @@
-//! Keys on all shards are written, and workers of one consumer count the changes. They lose their turns, stop and start
-//! again. The count must be that of the versions: each change was counted once.
+//! A consumer's workers count changes on all shards while they fail over, stop and restart. The
+//! count must match the key versions, which shows that each change was counted once.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use aspen_client::{
 };
 use madsim::time::{Instant, sleep, timeout};
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 /// The number of changes that were counted.
 const COUNTED: &str = "counted";
@@ -17,10 +17,10 @@ const COUNTED: &str = "counted";
 /// Longer than a worker takes to get its turn.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// Longer than the locks last that a stopped node may have left.
+/// Longer than the lifetime of any locks left by a stopped node.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let writers = (0..2).map(|_| site.client(write));
     let clients = writers.chain((0..3).map(|_| site.client(work))).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
@@ -37,14 +37,14 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
                         if counted == written {
                             return;
                         }
-                        let told = format!("{counted} of {written} changes are counted");
-                        assert!(counted < written && Instant::now() < end, "consumers: {told}");
+                        let reported = format!("{counted} of {written} changes are counted");
+                        assert!(counted < written && Instant::now() < end, "consumers: {reported}");
                     }
                 }
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 fn consumer(client: &Client) -> Consumer {
@@ -54,25 +54,25 @@ fn consumer(client: &Client) -> Consumer {
 }
 
 async fn write(worker: Worker) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         let key = format!("consume/{}", rand::random_range(0..12));
-        // Known or not: its version tells.
+        // The key's version reveals whether the write was applied.
         let _ = worker.client.put(key, "x").await;
     }
 }
 
 async fn work(worker: Worker) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         let mut consumer = consumer(&worker.client);
         for _ in 0..rand::random_range(1..40) {
             let is_slow = rand::random_range(0..8) == 0;
             let counted = count(&worker.client, &mut consumer, is_slow);
             match timeout(Duration::from_secs(5), counted).await {
                 Ok(Ok(counted)) => worker.note(format_args!("counted {counted}")),
-                // Dropped in the middle, or told that another worker has the turn.
+                // The worker was canceled, or another worker took over.
                 Ok(Err(_)) | Err(_) => break,
             }
-            if !worker.goes_on().await {
+            if !worker.continues().await {
                 break;
             }
         }
@@ -103,7 +103,7 @@ fn number(text: &[u8]) -> u64 {
     std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).expect("it is a count")
 }
 
-/// Returns the changes that were counted, and those that were made. Nobody writes meanwhile.
+/// Returns the counted and actual numbers of changes. Requires that there are no concurrent writes.
 async fn look(client: &Client) -> Result<(u64, u64), aspen_client::RequestError> {
     let mut scan = client.scan_stream(KeyRange::prefix("co"), ScanOptions::default()).await?;
     let (mut counted, mut written) = (0, 0);

@@ -1,14 +1,14 @@
-//! Counters, each incremented by one client alone: by put, whose version counts, and by a function.
+//! Single-writer counters, incremented by puts (counted by the version) and by a function.
 
 use std::collections::BTreeMap;
 
 use aspen_client::{CallError, Client, Val, WriteError};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const CLIENTS: u8 = 3;
-/// The amount that the functions take from: more than a run can move.
+/// The initial balance: more than a run can transfer.
 const CENTS: u64 = 1 << 40;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
@@ -42,7 +42,7 @@ fn sum_key(slot: u8) -> String {
     format!("account/{}", account_name(slot, "sum"))
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let (mut clients, mut tallies) = (vec![], BTreeMap::new());
     for slot in 0..CLIENTS {
         let (puts, calls) = (Tally::default(), Tally::default());
@@ -56,10 +56,10 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
-/// Reads both counters. The put one's value, version and count must be one.
+/// Reads both counters. The put counter's value, version and tally must agree.
 async fn look(
     client: &Client,
     slot: u8,
@@ -77,10 +77,10 @@ async fn look(
 }
 
 async fn work(worker: Worker, slot: u8, puts: Tally, calls: Tally) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         match rand::random_range(0..8) {
             0 => {
-                // No answer says nothing.
+                // A failed read proves nothing.
                 let _ = look(&worker.client, slot, &puts, &calls).await;
             }
             1..5 => {

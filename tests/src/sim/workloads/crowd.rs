@@ -1,4 +1,5 @@
-//! A hundred clients on machines of their own, with one key for all. Each counts in a key by its version.
+//! A hundred clients on separate machines share one client key. Each uses a key's version as a
+//! counter.
 
 use std::time::Duration;
 
@@ -6,9 +7,9 @@ use aspen_client::{Client, Options};
 use madsim::time::{Instant, sleep};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{Site, WorkUnderWay, insist};
+use crate::sim::site::{RunningWorkload, Site, insist};
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let options = Options { limit: Duration::from_secs(10), attempt: Duration::from_millis(700) };
     let (mut clients, mut tallies, until) = (vec![], vec![], site.until);
     for number in 101..=200 {
@@ -26,7 +27,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn work(client: Client, key: String, tally: Tally, until: Instant) {

@@ -1,18 +1,18 @@
 //! Clients whose history is checked for strict serializability.
 
 use crate::history::{self, Recorder, check};
-use crate::sim::site::{Site, WorkUnderWay};
+use crate::sim::site::{RunningWorkload, Site};
 
-/// Numbers that clients are told apart by in a history begin here, by kind.
+/// The base for client numbers in a history, offset by kind.
 const CHECKER: u64 = 99;
 
-/// The kind of the clients' work.
+/// The kind of work that the clients perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Registers,
     Transactions,
     /// Transactions whose keys live on all shards.
-    Across,
+    CrossShard,
 }
 
 impl Kind {
@@ -21,12 +21,12 @@ impl Kind {
         match self {
             Kind::Registers => "{register}/",
             Kind::Transactions => "{hot}/",
-            Kind::Across => "across/",
+            Kind::CrossShard => "across/",
         }
     }
 }
 
-pub fn start(site: &Site<'_>, kind: Kind) -> WorkUnderWay {
+pub fn start(site: &Site<'_>, kind: Kind) -> RunningWorkload {
     let recorder = Recorder::new(site.cluster.shards);
     let seed = site.plan.seed;
     let clients = (0..3).map(|_| {
@@ -35,10 +35,10 @@ pub fn start(site: &Site<'_>, kind: Kind) -> WorkUnderWay {
             let (client, process) = (worker.client.clone(), u64::from(worker.number));
             let mut workload =
                 history::Workload::on(kind.prefix(), client, recorder.clone(), process, seed);
-            while worker.goes_on().await {
+            while worker.continues().await {
                 match kind {
                     Kind::Registers => workload.register_step().await,
-                    Kind::Transactions | Kind::Across => workload.step().await,
+                    Kind::Transactions | Kind::CrossShard => workload.step().await,
                 }
                 if let Some(last) = recorder.last(process) {
                     worker.note(last);
@@ -58,5 +58,5 @@ pub fn start(site: &Site<'_>, kind: Kind) -> WorkUnderWay {
             assert!(report.is_good(), "serializability: {report}");
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }

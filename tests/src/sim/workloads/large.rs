@@ -1,7 +1,7 @@
-//! Values of up to 1 MiB, on disks that have room for few of them.
+//! Values of up to 1 MiB, on disks that hold only a few of them.
 //!
-//! One client writes each key, so it knows what the key may hold: its last acknowledged write, or one of
-//! unknown outcome.
+//! One client writes each key, so it knows what the key may hold: its last acknowledged write, or
+//! one of unknown outcome.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,12 +11,12 @@ use aspen_client::{Client, Record, Retention};
 use aspen_core::limits::VALUE_BYTES_MAX;
 use tokio::time::sleep;
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const CLIENTS: usize = 3;
 
-/// The pause between two writes of a client. All clients together then write some 15 MB a second, so a disk has
-/// room for the second in which a leader keeps its log for a follower that does not answer.
+/// The pause between a client's writes. The total rate is then about 15 MB/s, so a disk can hold
+/// the one second of log that a leader retains for an unresponsive follower.
 const PAUSE: Duration = Duration::from_millis(60);
 
 /// The writes that a key may hold, by number: the length of the value, none for a deletion.
@@ -29,12 +29,12 @@ impl Possible {
         Self(Arc::new(Mutex::new(BTreeMap::from([(0, None)]))))
     }
 
-    /// Notes a write that may be done, now or later.
+    /// Records a write that may be applied now or later.
     fn sent(&self, number: u64, length: Option<usize>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(number, length);
     }
 
-    /// Notes that a write is done: those before it that were acknowledged are gone.
+    /// Records an acknowledged write, which supersedes earlier acknowledged ones.
     fn acknowledged(&self, number: u64, before: &mut Option<u64>) {
         let mut possible = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         possible.remove(&before.replace(number).unwrap_or(0));
@@ -62,9 +62,8 @@ fn key(slot: usize) -> String {
     format!("large/{slot}")
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
-    // The changes of such values would soon make the states large, and their logs with them; but who watches keys must
-    // find all changes.
+pub fn start(site: &Site<'_>) -> RunningWorkload {
+    // Retaining such large changes would bloat the states and logs, but watchers need every change.
     let retention = match site.plan.keeps_changes() {
         true => Retention { ms: u64::MAX, bytes: u64::MAX },
         false => Retention::NONE,
@@ -83,20 +82,20 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn work(worker: Worker, key: String, possible: Possible, retention: Retention) {
     let (mut acknowledged, mut is_retained) = (None, false);
     for number in 1.. {
-        if !worker.goes_on().await {
+        if !worker.continues().await {
             return;
         }
         sleep(PAUSE).await;
         is_retained = is_retained || worker.client.retain(retention).await.is_ok();
         let length = match rand::random_range(0..8) {
             0 => None,
-            // The sizes that a log rounds up, if it does.
+            // Sizes that the log may round up.
             1..5 => Some(VALUE_BYTES_MAX >> rand::random_range(0..5)),
             _ => Some(rand::random_range(0..=VALUE_BYTES_MAX)),
         };

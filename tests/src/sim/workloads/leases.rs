@@ -1,5 +1,5 @@
-//! Keys with leases on all shards: kept alive for a while, then left to themselves. One lease is held through
-//! every outage.
+//! Leased keys on all shards are renewed for a while and then left to expire. One lease is held
+//! through every outage.
 
 use std::time::Duration;
 
@@ -10,38 +10,39 @@ use aspen_core::key::{Key, Value};
 use aspen_core::transaction::Transact;
 
 use crate::sim::invariants::{clocks, leases};
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let mut clients: Vec<_> = (0..2).map(|_| site.client(work)).collect();
-    // Entry time that jumps ends leases.
+    // A jump in entry time would expire the lease.
     if site.plan.has_right_clocks() {
         clients.push(site.client(hold));
     }
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            // All leases end within seconds of entry time, which goes on by itself.
+            // All leases expire within seconds of entry time, which advances automatically.
             insist(|| client.get("{lease}/any")).await;
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
-/// The time of a lease that is held through every outage: longer than a client needs to find a new leader.
+/// The TTL of a lease that must survive every outage: longer than a client takes to find a new
+/// leader.
 const HELD_TTL: Duration = Duration::from_secs(8);
 
 /// Holds one lease all the time.
 async fn hold(worker: Worker) {
     let key = format!("{{held}}/{}", worker.number);
     let lease = loop {
-        if !worker.goes_on().await {
+        if !worker.continues().await {
             return;
         }
         if let Ok(lease) = worker.client.grant_lease(&key, HELD_TTL).await {
             break lease;
         }
     };
-    while worker.goes_on().await {
+    while worker.continues().await {
         let kept = worker.client.keep_alive(lease).await;
         let is_over = matches!(&kept, Err(WriteError::Refusal { .. }));
         assert!(!is_over, "leases: {} is over, whose client kept asking for it", lease.id);
@@ -53,19 +54,19 @@ fn millis(ms: u64) -> Duration {
 }
 
 async fn work(worker: Worker) {
-    // A key of its own for each turn: the fate of an earlier key is not always known.
+    // Use a new key in each round, because the state of an earlier key may be unknown.
     for turn in 0.. {
-        if !worker.goes_on().await {
+        if !worker.continues().await {
             return;
         }
         let key = format!("{{lease-{turn}}}/{}", worker.number);
         keep(&worker, &key).await;
-        // Not known, and not waited for: the lease takes the key with it.
+        // The outcome does not matter, because the key expires with the lease.
         let _ = worker.client.delete(&key).await;
     }
 }
 
-/// One lease with one key, as long as everything about it is known.
+/// Exercises one lease with one key until an outcome is unknown.
 async fn keep(worker: &Worker, key: &str) {
     let ttl = millis([300, 1_000, 3_000][rand::random_range(0..3)]);
     let Ok(lease) = worker.client.grant_lease(key, ttl).await else { return };
@@ -73,7 +74,7 @@ async fn keep(worker: &Worker, key: &str) {
     worker.note(format_args!("lease {} until {due}", lease.id));
     stray(worker, key, lease).await;
     for _ in 0..rand::random_range(0..6) {
-        if !worker.goes_on().await {
+        if !worker.continues().await {
             return;
         }
         let Ok(later) = worker.client.keep_alive(lease).await else { return };
@@ -86,7 +87,7 @@ async fn keep(worker: &Worker, key: &str) {
     }
 }
 
-/// Attaches the key to the lease; until when the lease runs, if both are certain.
+/// Attaches the key to the lease. Returns the expiry time if both outcomes are known.
 async fn attach(client: &Client, key: &str, lease: Lease) -> Option<Timestamp> {
     let key = Key::try_from(key).expect("the key is short");
     let value = Value::try_from("here").expect("the value is short");
@@ -99,7 +100,7 @@ async fn attach(client: &Client, key: &str, lease: Lease) -> Option<Timestamp> {
     }
 }
 
-/// Tries to attach a key of another shard, where somebody else may have a lease with the same number.
+/// Tries to attach a key on another shard, where another client's lease may have the same ID.
 async fn stray(worker: &Worker, key: &str, lease: Lease) {
     let stray = format!("{{stray}}{key}");
     let Ok(home) = worker.client.grant_lease(&stray, millis(1_000)).await else { return };
@@ -109,7 +110,7 @@ async fn stray(worker: &Worker, key: &str, lease: Lease) {
     }
 }
 
-/// Reads the key by an entry of the log, which tells its time.
+/// Reads the key through the log, which also returns the entry time.
 async fn look(worker: &Worker, key: &str, due: Timestamp) {
     let get = Operation::Get(Key::try_from(key).expect("the key is short"));
     let transact = Transact { then: vec![get], ..Transact::default() };

@@ -1,4 +1,4 @@
-//! Lists that grow at their end, by transactions of several clients.
+//! Several clients append to lists in transactions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use aspen_client::{Client, Value};
 
 use crate::sim::invariants::lists::ListTally;
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const LISTS: usize = 3;
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let lists: Vec<ListTally> = (0..LISTS).map(|_| ListTally::default()).collect();
     let next = Arc::new(AtomicU64::new(0));
     let client = |_| {
@@ -26,7 +26,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 fn key(number: usize) -> String {
@@ -39,7 +39,7 @@ fn elements(list: &Value) -> Vec<String> {
 }
 
 async fn work(worker: Worker, lists: Vec<ListTally>, next: Arc<AtomicU64>) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         // Two lists in one transaction: one is read, the other grows.
         let (read, write) = (rand::random_range(0..LISTS), rand::random_range(0..LISTS));
         let element = next.fetch_add(1, Ordering::Relaxed).to_string();

@@ -1,15 +1,15 @@
-//! Numbers, each the one below the lowest so far, drawn by transactions that read the lowest alone.
+//! Transactions allocate decreasing numbers by reading only the lowest one so far.
 
 use std::collections::BTreeSet;
 
 use aspen_client::{Client, Key, KeyRange, ScanOptions, TransactionError};
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const PREFIX: &str = "number/";
 const HIGHEST: u64 = u64::MAX;
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..3).map(|_| site.client(work)).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
@@ -21,10 +21,10 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             assert_eq!(numbers.len() as u64, lowest, "numbers: one was left out");
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
-/// Reads the number in a key. What follows the number is chance, so the keys live on all shards.
+/// Parses the number in a key. The suffix is random, so the keys span all shards.
 fn number(key: &Key) -> u64 {
     let text = key.to_string();
     let digits = text.split('/').nth(1).expect("the number stands between slashes");
@@ -32,7 +32,7 @@ fn number(key: &Key) -> u64 {
 }
 
 async fn work(worker: Worker) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         match draw(&worker.client).await {
             Ok(drawn) => worker.note(format_args!("draws {}", HIGHEST - drawn)),
             Err(error) => worker.note(format_args!("draws no number: {error}")),

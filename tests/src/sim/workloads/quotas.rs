@@ -1,10 +1,10 @@
-//! Keys come and go under a quota that has room for few of them, on one shard and across shards.
+//! Keys are created and deleted under a small quota, on one shard and across shards.
 //!
-//! No shard ever holds more than its share, and in the end the count equals the keys.
+//! No shard ever exceeds its share, and the final count matches the stored keys.
 
 use aspen_client::{Amount, Client, KeyRange, QuotaLimit, ScanOptions};
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const KEYS: u64 = 48;
 const LIMIT: QuotaLimit = QuotaLimit { keys: Some(12), bytes: Some(400) };
@@ -14,7 +14,7 @@ pub async fn prepare(client: &Client) {
     insist(|| client.set_quota(&prefix, Some(LIMIT))).await;
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..4).map(|_| site.client(work)).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
@@ -22,7 +22,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
                 let scan = || client.scan(KeyRange::prefix("quota/"), ScanOptions::default());
                 insist(scan).await
             };
-            // A write of unknown outcome may still come.
+            // A write with an unknown outcome may still be applied.
             loop {
                 let (items, quotas) = (stored().await, insist(|| client.quotas()).await);
                 if items == stored().await {
@@ -38,13 +38,13 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn work(worker: Worker) {
     let key = || format!("quota/{}", rand::random_range(0..KEYS));
     let value = || vec![7; rand::random_range(0..48)];
-    while worker.goes_on().await {
+    while worker.continues().await {
         let txn = worker.client.transaction();
         let txn = match rand::random_range(0..3) {
             0 => txn.write(key(), value()),

@@ -1,8 +1,9 @@
-//! The product's `backup follow` runs through every fault, and is killed again and again. At the end moments of its folder
-//! are restored, on as many shards and on others.
+//! Runs `backup follow` through every fault and kills it repeatedly. At the end, several points in
+//! time are restored, with the same and with different shard counts.
 //!
-//! The folder passes `backup check` after every kill. Each moment has the records hash that the cluster tells of that moment.
-//! Restored leases go on. A folder that lacks a segment gives the right records or none.
+//! The directory must pass `backup check` after every kill. Each point in time must have the record
+//! hash that the cluster reports for it, and restored leases must remain valid. A directory with a
+//! missing segment yields the correct records or none.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use aspen_core::state::QuotaLimit;
 use bytes::Bytes;
 use madsim::time::{sleep, timeout};
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 use crate::sim::workload::Workload;
 
 /// Longer than any run, with any clock.
@@ -24,13 +25,13 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 const STEP: &str = "{step}number";
 
-/// Moments that are compared by their hash.
+/// Number of points in time that are compared by hash.
 const MOMENTS: usize = 6;
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
     let mut clients: Vec<_> = (0..3).map(|_| site.client(write)).collect();
-    // Other workloads count the names, schedules and quotas of the cluster.
+    // Other workloads count the cluster's aliases, schedules and quotas.
     if site.plan.workloads == [Workload::Restores] {
         let bank = site.components["bank"].clone();
         clients.push(site.client(move |worker| change_catalog(worker, bank)));
@@ -38,7 +39,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
     let followed = files.clone();
     clients.push(site.client(|worker| {
         let work = madsim::task::spawn_local(async move {
-            while worker.goes_on().await {
+            while worker.continues().await {
                 follow(&worker.client, &followed, rand::random_range(0..3_000)).await;
             }
         });
@@ -48,13 +49,13 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
         let checked = madsim::task::spawn_local(check(client, files));
         Box::pin(async { checked.await.expect("the check ends without a panic") })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn write(worker: Worker) {
     let key = |kind| format!("{kind}/{}", rand::random_range(0..24));
     let value = || rand::random::<u16>().to_string();
-    while worker.goes_on().await {
+    while worker.continues().await {
         let txn = worker.client.transaction();
         let txn = match rand::random_range(0..8) {
             0 => txn.delete(key("saved")),
@@ -73,14 +74,15 @@ async fn write(worker: Worker) {
     }
 }
 
-/// Changes the catalog in rounds of five steps, and writes the number of each step to [`STEP`] first.
+/// Changes the catalog in rounds of five steps, and writes the number of each step to [`STEP`]
+/// first.
 async fn change_catalog(worker: Worker, bank: Bytes) {
     let (client, prefix) = (&worker.client, "{step}unused/*".parse().expect("it is a pattern"));
     let component = insist(|| client.upload("kept", bank.clone())).await;
     let call = ScheduledCall::new("kept", "touch", STEP, &[]).expect("the call is small");
     let later = FirstRun::After(DAY.as_millis() as u64);
     let mut step = 0;
-    while step % 5 != 0 || worker.goes_on().await {
+    while step % 5 != 0 || worker.continues().await {
         step += 1;
         insist(|| client.put(STEP, step.to_string())).await;
         let limit = QuotaLimit { keys: Some(step), bytes: None };
@@ -94,7 +96,7 @@ async fn change_catalog(worker: Worker, bank: Bytes) {
     }
 }
 
-/// The catalog of a restored cluster must be that after its step, or after the step before.
+/// A restored catalog must match either the recorded step or the previous one.
 async fn compare_catalog(client: &Client) {
     let Some(step) = insist(|| client.get(STEP)).await else { return };
     let step: u64 = String::from_utf8_lossy(step.value.as_bytes()).parse().unwrap();
@@ -109,7 +111,7 @@ async fn compare_catalog(client: &Client) {
     assert!(found == after(step) || found == after(step - 1), "restore: step {step} has {found:?}");
 }
 
-/// Follows the cluster, and is killed after a time. Returns true if the folder has a moment then.
+/// Runs a continuous backup and then kills it. Returns true if the directory has a restore point.
 async fn follow(client: &Client, files: &Files, for_ms: u64) -> bool {
     let (every, base_every) =
         (Duration::from_millis(200), Duration::from_secs(rand::random_range(1..8)));
@@ -121,9 +123,9 @@ async fn follow(client: &Client, files: &Files, for_ms: u64) -> bool {
     .await;
     match backup::check(files, drop) {
         Ok(_) => true,
-        // The chain began again, and the kill came before its whole backup.
-        Err(BackupError::Incomplete { .. } | BackupError::NoMoment { .. }) => false,
-        Err(_) if !files.folder().exists() => false,
+        // The chain restarted and was killed before its full backup completed.
+        Err(BackupError::Incomplete { .. } | BackupError::NoRestorePoint { .. }) => false,
+        Err(_) if !files.directory().exists() => false,
         Err(error) => panic!("backup: after a kill {error}"),
     }
 }
@@ -150,12 +152,12 @@ async fn check(client: Client, files: Files) {
     assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: another hash");
     restore(&client, &files, moment(), shards % 3 + 1).await;
 
-    if lose_a_segment(&files.folder().join("changes")) {
+    if lose_a_segment(&files.directory().join("changes")) {
         assert!(backup::check(&files, drop).is_err(), "backup: it passes its check with a hole");
     }
     for (time, expected) in hashes {
         match hash(&files, time) {
-            Err(BackupError::NoMoment { .. }) => {}
+            Err(BackupError::NoRestorePoint { .. }) => {}
             found => assert_eq!(found.unwrap(), expected, "restore: a hole is passed over"),
         }
     }
@@ -166,10 +168,11 @@ fn hash(files: &Files, time: Timestamp) -> Result<RecordsHash, BackupError> {
     Ok(Restorable::find(files, Some(time))?.hash()?.1)
 }
 
-/// Restores a moment on a new node. Its keys must have the values, versions and leases of then, also a while later.
+/// Restores a point in time on a new node, and checks its values, versions and leases both
+/// immediately and later.
 async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -> RecordsHash {
-    let folder = files.folder().with_file_name(format!("restored-{shards}"));
-    let store = aspen_node::open_sharded(folder, shards).await.unwrap();
+    let directory = files.directory().with_file_name(format!("restored-{shards}"));
+    let store = aspen_node::open_sharded(directory, shards).await.unwrap();
     let moment = Restorable::find(files, Some(time)).unwrap();
     let hash = moment.restore(store.node(), true, drop).await.unwrap();
     sleep(Duration::from_secs(2)).await;
@@ -201,7 +204,7 @@ fn lose_a_segment(changes: &Path) -> bool {
     0 < lost && lost + 1 < all.len()
 }
 
-/// Ends the leases of a day: no lease may be left at the end of a run.
+/// Revokes the day-long leases, because none may remain at the end of a run.
 async fn end_leases(client: &Client) {
     insist(|| client.delete_range(KeyRange::prefix("saved/"), drop)).await;
     for shard in client.router().all() {

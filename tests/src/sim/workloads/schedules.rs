@@ -1,4 +1,4 @@
-//! Calls that the cluster makes by itself: one again and again, many once each.
+//! Scheduled calls: one recurring and many one-time.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use aspen_client::{CallEndKind, Client, FirstRun, RequestError, ScheduledCall, V
 use madsim::time::{Instant, sleep};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const TAG: &str = "{schedule}";
-/// The amount that the calls take from: more than a run can move.
+/// The initial balance: more than a run can transfer.
 const CENTS: u64 = 1 << 40;
-/// Until the last scheduled call has run: with clocks that jumped.
+/// Timeout for the last scheduled call, allowing for clock jumps.
 const RUN_WAIT: Duration = Duration::from_secs(60);
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
@@ -19,7 +19,7 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     insist(|| client.upload("scheduled", component.clone())).await;
     for (name, cents) in [("source", CENTS), ("again", 0), ("once", 0)] {
         let args = [Val::String(account(name)), Val::U64(cents)];
-        // If it was open already an earlier try, whose answer got lost, has opened it.
+        // An earlier attempt whose response was lost may have opened it already.
         insist(async || match client.call("scheduled", "open", TAG, &args).await {
             Err(aspen_client::CallError::Aborted { .. }) => Ok(()),
             other => other.map(|_| ()),
@@ -30,7 +30,8 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     insist(async || {
         match client.schedule("again", transfer("again"), FirstRun::After(0), every).await {
             Ok(_) => Ok(()),
-            // An earlier try whose answer got lost has made the schedule: a new one would count its runs from 0.
+            // An earlier attempt whose response was lost created the schedule. Recreating it would
+            // reset its run count.
             Err(error) => match client.schedules().await {
                 Ok(all) if all.iter().any(|(name, _)| name.as_str() == "again") => Ok(()),
                 _ => Err(error),
@@ -56,7 +57,7 @@ async fn cents(client: &Client, name: &str) -> Result<u64, RequestError> {
     Ok(u64::from_le_bytes(found.value.as_bytes().try_into().expect("8 bytes")))
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let once = Tally::default();
     let work = |once: Tally| site.client(move |worker| work(worker, once));
     let clients = vec![work(once.clone()), work(once.clone())];
@@ -64,7 +65,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
         Box::pin(async move {
             insist(|| look(&client)).await;
             insist(|| client.unschedule("again", TAG)).await;
-            // All that were scheduled to run once run within seconds of entry time.
+            // All one-time schedules run within seconds of entry time.
             let begun = Instant::now();
             while !insist(|| client.schedules()).await.is_empty() {
                 assert!(begun.elapsed() < RUN_WAIT, "schedules: one that is due does not run");
@@ -73,10 +74,10 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             once.check("scheduled calls", insist(|| cents(&client, "once")).await);
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
-/// The account tells every run of the repeated call.
+/// Checks that the account reflects every run of the recurring call.
 async fn look(client: &Client) -> Result<(), RequestError> {
     let before = runs(client).await?;
     let cents = cents(client, "again").await?;
@@ -101,11 +102,11 @@ async fn runs(client: &Client) -> Result<u64, RequestError> {
 
 async fn work(worker: Worker, once: Tally) {
     for turn in 0.. {
-        if !worker.goes_on().await {
+        if !worker.continues().await {
             return;
         }
         if rand::random_range(0..4) == 0 {
-            // No answer says nothing.
+            // A failed read proves nothing.
             let _ = look(&worker.client).await;
             continue;
         }

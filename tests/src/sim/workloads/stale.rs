@@ -1,7 +1,7 @@
-//! Reads that may be old, on any node.
+//! Stale reads on any node.
 //!
-//! One client writes a key, others only read it: a client that writes stays with the leader, but one that
-//! only reads may stay with a node that led before.
+//! One client writes a key and the others only read it. A writer follows the leader, but a reader
+//! may stay connected to a former leader.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,14 +10,14 @@ use aspen_client::{Client, stale};
 use madsim::time::Instant;
 
 use crate::sim::invariants::staleness::Acknowledgements;
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const KEY: &str = "{stale}/key";
 
 /// The acknowledged writes, shared by the clients.
 type Writes = Arc<Mutex<Acknowledgements>>;
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let writes = Writes::default();
     let of_writer = writes.clone();
     let mut clients = vec![site.client(move |worker| write(worker, of_writer))];
@@ -30,12 +30,12 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             insist(|| client.get("{stale}/any")).await;
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn write(worker: Worker, writes: Writes) {
     let mut number = 0u64;
-    while worker.goes_on().await {
+    while worker.continues().await {
         number += 1;
         if worker.client.put(KEY, number.to_string()).await.is_ok() {
             writes.lock().unwrap_or_else(PoisonError::into_inner).note(number);
@@ -45,7 +45,7 @@ async fn write(worker: Worker, writes: Writes) {
 }
 
 async fn read(worker: Worker, writes: Writes) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         look(&worker, &writes).await;
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use aspen_client::{CallError, Client, GuestFault, Val};
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const PREFIX: &str = "{stamps}";
 
@@ -18,7 +18,7 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     insist(|| client.upload("probe", site.components["probe"].clone())).await;
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let acknowledged = Acknowledged::default();
     let start = |_| {
         let acknowledged = acknowledged.clone();
@@ -36,12 +36,12 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn work(worker: Worker, acknowledged: Acknowledged) {
     let mut calls = 0;
-    while worker.goes_on().await {
+    while worker.continues().await {
         calls += 1;
         let id = format!("<{}.{calls}>", worker.number);
         let source = ["revision", "time", "seed"][rand::random_range(0..3)];

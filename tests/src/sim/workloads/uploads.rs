@@ -1,4 +1,4 @@
-//! One name for two components in turn, while others call it; now and then one of them goes in parts.
+//! An alias alternates between two components while clients call it. Some uploads are multipart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,17 +9,17 @@ use aspen_core::refusal::Refusal;
 use madsim::time::{sleep, timeout};
 
 use crate::guests::padded;
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 /// Two examples: only the first has a function `touch`, only the second one `place`.
 const COMPONENTS: [&str; 2] = ["bank", "purchases"];
 const NAME: &str = "teller";
 
-/// One of this many uploads goes in parts, if there are few shards: each shard gets all parts.
+/// One in this many uploads is multipart, but only with few shards, since each receives every part.
 const LARGE_EVERY: usize = 3;
 const LARGE_SHARDS_MAX: u16 = 2;
 
-/// The time for which the client waits for that one, then it has given up in the middle.
+/// Timeout for a multipart upload, after which the client abandons it.
 const LARGE_PATIENCE: Duration = Duration::from_secs(5);
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
@@ -27,13 +27,13 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     insist(|| client.upload(NAME, component.clone())).await;
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let components = site.components.clone();
     let goes_in_parts = site.plan.shards <= LARGE_SHARDS_MAX;
     let uploader = site.client(move |worker| async move {
         for turn in 1.. {
             sleep(Duration::from_millis(1_500)).await;
-            if !worker.goes_on().await {
+            if !worker.continues().await {
                 return;
             }
             let mut component = components[COMPONENTS[turn % 2]].clone();
@@ -56,14 +56,14 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             insist(|| client.call(NAME, "touch", "{teller}", &[])).await;
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn work(worker: Worker) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         match worker.client.call(NAME, "touch", "{teller}", &[]).await {
             Ok(reply) => worker.note(format_args!("touch at {}", reply.revision)),
-            // The other component is there at the moment.
+            // The other component is currently deployed.
             Err(CallError::CallRefusal { refusal: Refusal::FunctionUnknown }) => {
                 worker.note("no touch");
             }

@@ -1,12 +1,12 @@
-//! A name changes its component, and a mark on another shard says so afterwards, while calls across shards
-//! use both.
+//! An alias is repointed and a marker on another shard is then updated, while cross-shard calls use
+//! both.
 //!
 //! ```text
 //! name    bank ............... | purchases ................ | bank ...
 //! mark    0    | 1 ....... | 0 |      0     | 2 ....... | 0 |  0  | 1
 //! ```
 //!
-//! No call may run the bank, the only one that can tell the mark, and find a 2.
+//! Only the bank can read the marker, and no call to it may see a 2.
 
 use aspen_client::{CallError, Client, Val, WriteError};
 use aspen_core::ids::ComponentHash;
@@ -14,24 +14,24 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use futures::future::join_all;
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
 const NAME: &str = "acting";
-/// An account whose cents are the mark, and one that has none.
+/// An account whose balance is the marker, and an empty account.
 const MARK: &str = "mark";
 const OTHER: &str = "other";
 const NONE: u64 = 0;
 const BANK: u64 = 1;
 const PURCHASES: u64 = 2;
 
-/// Calls of a client at a time.
+/// Concurrent calls per client.
 const CALLS: usize = 8;
 
 fn account_key(account: &str) -> String {
     format!("account/{account}")
 }
 
-/// A key of the shard that hears of a change last, so that the mark follows at once.
+/// A key on the last shard to learn of a change, so that the marker follows immediately.
 fn key(shards: u16) -> String {
     let router = ShardRouter::new(shards).expect("a plan has shards");
     let last = router.all().last().expect("there are shards");
@@ -50,11 +50,11 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     }
 }
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let hash = |name: &str| ComponentHash::of(&site.components[name]);
     let (bank, purchases) = (hash("bank"), hash("purchases"));
     let changes = site.client(move |worker| async move {
-        // A change of unknown outcome may still come; then nothing follows from later calls.
+        // A change with an unknown outcome may still be applied, so later calls prove nothing.
         if let Err(error) = change(&worker, bank, purchases).await {
             worker.note(format_args!("change: {error}"));
         }
@@ -69,7 +69,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             insist(|| client.call_across(NAME, "balance", key(shards), &args)).await;
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 async fn change(
@@ -79,7 +79,7 @@ async fn change(
 ) -> Result<(), WriteError> {
     let client = &worker.client;
     let mark = |mark: u64| client.put(account_key(MARK), mark.to_le_bytes());
-    while worker.goes_on().await {
+    while worker.continues().await {
         for (component, says) in [(purchases, PURCHASES), (bank, BANK)] {
             mark(NONE).await?;
             client.point(NAME, component).await?;
@@ -91,12 +91,12 @@ async fn change(
 }
 
 async fn work(worker: Worker, key: String) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         join_all((0..CALLS).map(|_| call(&worker, &key))).await;
     }
 }
 
-/// Reads the mark, alone or after another account, which takes longer.
+/// Reads the marker, either directly or after another account, which takes longer.
 async fn call(worker: &Worker, key: &str) {
     let client = &worker.client;
     let called = match rand::random_bool(0.5) {
@@ -115,7 +115,7 @@ async fn call(worker: &Worker, key: &str) {
             },
             other => panic!("versions: {other:?}"),
         },
-        // Purchases have no such functions.
+        // The purchases component has no such functions.
         Err(CallError::CallRefusal { refusal: Refusal::FunctionUnknown }) => return,
         Err(error @ CallError::CallRequest { .. }) => {
             return worker.note(format_args!("call: {error}"));

@@ -1,5 +1,5 @@
-//! Keys on all shards are written while others watch them: each keeps a copy made of the changes alone. Now and then
-//! it goes on from a token, or from a scan, as another program would.
+//! Keys on all shards are written while watchers build copies from the changes. Watchers
+//! occasionally resume from a token or a scan, as a new process would.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -14,18 +14,18 @@ use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Record;
 use madsim::time::{Instant, timeout};
 
-use crate::sim::site::{Site, WorkUnderWay, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
-/// The copies that the watching clients leave, each with the place from which to go on.
+/// The watchers' copies, each with its resume position.
 type Copies = Arc<Mutex<Vec<(WatchCopy, WatchFrom)>>>;
 
-/// Longer than a time to live of the work, and than a new leader takes.
+/// Longer than the workload's TTLs and than a leader election.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Longer than the locks last that a stopped node may have left.
+/// Longer than the lifetime of any locks left by a stopped node.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub fn start(site: &Site<'_>) -> WorkUnderWay {
+pub fn start(site: &Site<'_>) -> RunningWorkload {
     let copies = Copies::default();
     let mut clients: Vec<_> = (0..2).map(|_| site.client(write)).collect();
     for _ in 0..2 {
@@ -40,7 +40,7 @@ pub fn start(site: &Site<'_>) -> WorkUnderWay {
             }
         })
     };
-    WorkUnderWay { clients, check: Box::new(check) }
+    RunningWorkload { clients, check: Box::new(check) }
 }
 
 fn range() -> KeyRange {
@@ -52,14 +52,14 @@ fn options(from: WatchFrom) -> WatchOptions {
 }
 
 async fn write(worker: Worker) {
-    while worker.goes_on().await {
+    while worker.continues().await {
         let key = || format!("watch/{}", rand::random_range(0..12));
         let set = || {
             let key = Key::try_from(key().as_str()).expect("the key is short");
             WriteOp::set(key, Value::try_from("both").expect("the value is short"))
         };
         let (client, value) = (&worker.client, rand::random::<u16>().to_string());
-        // Known or not: the watching clients see what was done.
+        // Watchers see whatever was applied, even if the outcome is unknown.
         let _ = match rand::random_range(0..8) {
             0 | 1 => client.delete(key()).await.map(drop),
             2 => client.put_expiring(key(), value, after(Duration::from_secs(1))).await.map(drop),
@@ -69,16 +69,16 @@ async fn write(worker: Worker) {
     }
 }
 
-/// Records as the changes tell them.
+/// Records reconstructed from changes.
 #[derive(Default)]
 struct WatchCopy {
     records: BTreeMap<Key, Record>,
-    told: BTreeMap<ShardId, Revision>,
+    reported: BTreeMap<ShardId, Revision>,
 }
 
 async fn watch(worker: Worker, copies: Copies) {
     let (mut copy, mut from) = (WatchCopy::default(), WatchFrom::Start);
-    while worker.goes_on().await {
+    while worker.continues().await {
         let opened = worker.client.watch(range(), options(from.clone())).await;
         let Ok(mut watch) = opened.map_err(|error| check_error(&error)) else { continue };
         for _ in 0..rand::random_range(1..40) {
@@ -87,7 +87,7 @@ async fn watch(worker: Worker, copies: Copies) {
                 Ok(Err(error)) => check_error(&error),
                 Err(_) => {}
             }
-            if !worker.goes_on().await {
+            if !worker.continues().await {
                 break;
             }
         }
@@ -103,9 +103,9 @@ async fn watch(worker: Worker, copies: Copies) {
     copies.lock().expect("no client panicked").push((copy, from));
 }
 
-/// Reads the keys of one moment, and the place from which their changes go on.
+/// Reads a snapshot of the keys and the token for watching later changes.
 async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), RequestError> {
-    let options = ScanOptions { one_moment: true, ..ScanOptions::default() };
+    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
     let mut scan = client.scan_stream(range(), options).await?;
     let mut records = BTreeMap::new();
     while let Some(items) = scan.next_page().await? {
@@ -115,7 +115,7 @@ async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), Re
     Ok((records, token))
 }
 
-/// Nodes may not answer, but nothing is forgotten within the time of a run.
+/// Nodes may be unavailable, but no history is compacted during a run.
 fn check_error(error: &RequestError) {
     let is_gone = matches!(error, RequestError::Compacted { .. } | RequestError::Refused { .. });
     assert!(!is_gone, "watches: changes are missing: {error}");
@@ -124,13 +124,16 @@ fn check_error(error: &RequestError) {
 impl WatchCopy {
     fn take(&mut self, set: &ChangeSet) {
         let (shard, revision) = (set.shard, set.revision);
-        let before = self.told.insert(shard, revision);
+        let before = self.reported.insert(shard, revision);
         assert!(before < Some(revision), "watches: {shard} tells {revision} after {before:?}");
         for change in &set.changes {
             let key = &change.key;
-            let told = change.before.as_ref().and_then(|before| before.record());
+            let reported = change.before.as_ref().and_then(|before| before.record());
             let had = self.records.get(key).cloned();
-            assert_eq!(told, had, "watches: {key} at {shard} {revision}: what was before differs");
+            assert_eq!(
+                reported, had,
+                "watches: {key} at {shard} {revision}: what was before differs"
+            );
             let Some(after) = &change.after else {
                 self.records.remove(key);
                 continue;
@@ -142,7 +145,7 @@ impl WatchCopy {
         }
     }
 
-    /// Takes what is left, and compares the copy with the keys.
+    /// Drains the remaining changes and compares the copy with the stored keys.
     async fn complete(mut self, client: &Client, from: WatchFrom) {
         let mut watch = insist(|| client.watch(range(), options(from.clone()))).await;
         let end = Instant::now() + PATIENCE;

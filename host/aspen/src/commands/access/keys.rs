@@ -1,10 +1,10 @@
-//! Keys and tickets that are made without a cluster.
+//! Offline generation of keys and tickets.
 
 use std::path::Path;
 
 use aspen_net::{PeerAddr, Secret, Ticket};
-use aspen_node::{Folder, FolderError, secret_file};
-use aspen_store::folder_of;
+use aspen_node::{Directory, DirectoryError, secret_file};
+use aspen_store::directory_of;
 
 use crate::commands::connect::{read_secret, read_ticket};
 use crate::failure::Failure;
@@ -21,20 +21,20 @@ pub fn ticket(
         .map_err(|error| Failure::Refused { message: error.to_string() })
 }
 
-/// Makes a secret key in a new file. Returns the public key.
+/// Generates a secret key in a new file and returns the public key.
 pub fn new_key(file: &Path) -> Result<String, Failure> {
     if file.exists() {
         let message = format!("{} exists: a key is never replaced", file.display());
         return Err(Failure::Refused { message });
     }
-    // A folder that cannot be made fails below.
-    let _ = std::fs::create_dir_all(folder_of(file));
+    // If the directory cannot be created, the write below fails.
+    let _ = std::fs::create_dir_all(directory_of(file));
     let secret =
         secret_file(file).map_err(|error| Failure::Refused { message: error.to_string() })?;
     Ok(secret.public().to_string())
 }
 
-/// Returns a ticket with the secret of a file.
+/// Completes a ticket with the secret from a file.
 pub fn complete(text: &str, key_file: &Path) -> Result<String, Failure> {
     let secret = read_secret(key_file)?;
     let without = read_ticket(text)?;
@@ -47,16 +47,17 @@ pub fn complete(text: &str, key_file: &Path) -> Result<String, Failure> {
 
 /// Returns an administrator's ticket for a stopped node.
 pub fn rescue(data: &Path) -> Result<String, Failure> {
-    let refused = |error: aspen_node::FolderError| Failure::Refused { message: error.to_string() };
-    let folder = Folder::open_existing(data).map_err(|error| match error {
-        FolderError::InUse { .. } => {
+    let refused =
+        |error: aspen_node::DirectoryError| Failure::Refused { message: error.to_string() };
+    let directory = Directory::open_existing(data).map_err(|error| match error {
+        DirectoryError::InUse { .. } => {
             Failure::Refused { message: format!("{error}: stop the node first") }
         }
         error => refused(error),
     })?;
-    let (mut identity, secret) = (folder.identity().map_err(refused)?, Secret::generate());
+    let (mut identity, secret) = (directory.identity().map_err(refused)?, Secret::generate());
     identity.rescuer = Some(secret.public());
-    folder.save(&identity).map_err(refused)?;
+    directory.save(&identity).map_err(refused)?;
     eprintln!(
         "start the node: it takes this ticket as an administrator's until it starts once more"
     );

@@ -1,4 +1,5 @@
-//! The commands of `aspen access` that only print: the list, who may do something, usage, the last changes.
+//! The read-only `aspen access` commands: the access list, permission holders, usage and recent
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::commands::connect::answers;
 use crate::commands::quota;
 use crate::commands::values::now;
 use crate::failure::Failure;
-use crate::print::{say, tell, time};
+use crate::print::{emit, say, time};
 
 /// Returns the access list; only administrators see all of it.
 pub async fn whole_list(client: &Client) -> Result<AccessList, Failure> {
@@ -24,7 +25,7 @@ pub async fn whole_list(client: &Client) -> Result<AccessList, Failure> {
     Err(Failure::Refused { message: refused.to_string() })
 }
 
-/// Prints roles, principals and reaches.
+/// Prints roles, principals and key scopes.
 pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let (epoch, list) = client.access().await?;
     if as_json {
@@ -38,13 +39,14 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         };
         let principals: Vec<Json> = list.principals.iter().map(principal).collect();
         return say(
-            &json!({ "epoch": epoch, "roles": list.roles, "principals": principals, "reaches": list.reaches }).to_string()
+            &json!({ "epoch": epoch, "roles": list.roles, "principals": principals, "key_scopes": list.key_scopes }).to_string()
         );
     }
     if epoch == 0 {
         say("every ticket of this cluster may do everything")?;
         return say(
-            "the first `aspen access role NAME PERMISSION...` or `aspen access add` begins an access list",
+            "the first `aspen access role NAME PERMISSION...` or `aspen access add` begins an \
+             access list",
         );
     }
     let width = list.roles.keys().chain(list.principals.keys()).map(|name| name.as_str().len());
@@ -62,10 +64,10 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
             previous.map_or_else(String::new, |it| format!("  (old key until {})", time(it.until)));
         say(&format!("{:<width$}  {until:<20}  {}{budget}{old}", name.as_str(), spaced(roles)))?;
     }
-    if !list.reaches.is_empty() {
+    if !list.key_scopes.is_empty() {
         say(&format!("\n{:<width$}  keys that its functions may touch", "component"))?;
     }
-    for (names, keys) in &list.reaches {
+    for (names, keys) in &list.key_scopes {
         say(&format!("{:<width$}  {}", names.to_string(), spaced(keys)))?;
     }
     Ok(())
@@ -90,7 +92,7 @@ pub async fn who(client: &Client, permission: &Permission, as_json: bool) -> Res
     names.iter().try_for_each(|name| say(name.as_str()))
 }
 
-/// Prints the use of budgets; for people that of quotas too.
+/// Prints budget usage. Text output also includes quota usage.
 pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
     let (_, list) = client.access().await?;
     let mut all: BTreeMap<String, [u64; 4]> = BTreeMap::new();
@@ -126,13 +128,14 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
     }
     for BudgetUsage { prefix, budget, requests, units, over_budget } in budgets {
         say(&format!(
-            "{prefix}  budget {budget}: {requests} requests, {units} units, {over_budget} over budget"
+            "{prefix}  budget {budget}: {requests} requests, {units} units, {over_budget} over \
+             budget"
         ))?;
     }
     quotas.iter().try_for_each(|used| quota::show(used, false))
 }
 
-/// Returns the use of each prefix with a budget, on all nodes that answer.
+/// Returns the usage of each budgeted prefix across all reachable nodes.
 async fn budgets(client: &Client) -> Vec<BudgetUsage> {
     let mut all: BTreeMap<_, BudgetUsage> = BTreeMap::new();
     for used in client.budgets().await.into_iter().flat_map(|(_, used)| used.unwrap_or_default()) {
@@ -146,12 +149,12 @@ async fn budgets(client: &Client) -> Vec<BudgetUsage> {
     all.into_values().collect()
 }
 
-/// Prints the changes that the list remembers.
+/// Prints the access list's retained changes.
 pub async fn log(client: &Client, as_json: bool) -> Result<(), Failure> {
     for event in &whole_list(client).await?.events {
         let AccessEvent { time: at, by, what } = event;
         let json = json!({ "time_ms": at.get(), "by": by, "what": what });
-        tell(as_json, &format!("{}  by {by}: {what}", time(*at)), &json)?;
+        emit(as_json, &format!("{}  by {by}: {what}", time(*at)), &json)?;
     }
     Ok(())
 }

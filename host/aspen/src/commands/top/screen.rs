@@ -1,4 +1,4 @@
-//! The screen of `aspen top`: what is chosen, and how it looks.
+//! Selection state and rendering for `aspen top`.
 //!
 //! ```text
 //! all is well: nodes 3, shards 8
@@ -20,32 +20,32 @@ use ratatui::style::{Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Row, Table as TableWidget, TableState};
 
-use crate::commands::top::figures::{Cell, Figures, Table, short, short_ms};
+use crate::commands::top::summary::{Cell, Summary, Table, short, short_ms};
 
 const KEYS: &str = "tab: table   left, right: sort   up, down, enter: details   q: end";
 
-/// Tables, each with the table that has the details of its rows.
+/// Maps each table to its drill-down table.
 const DETAILS: [(&str, &str); 3] =
     [("nodes", "replicas"), ("shards", "replicas"), ("functions", "log")];
 
-/// The choices of the user.
+/// The user's current selection.
 #[derive(Default)]
 pub struct Screen {
     /// The table that is shown.
     table: usize,
-    /// The column by which its rows are in order; large numbers come first.
+    /// The sort column; numbers sort in descending order.
     column: usize,
-    /// The chosen row.
+    /// The selected row.
     row: usize,
     /// Only rows that have a cell with this text are shown.
     only: Option<String>,
 }
 
 impl Screen {
-    /// Does what a key asks for.
-    pub fn press(&mut self, key: KeyCode, figures: Option<&Figures>) {
-        let Some(figures) = figures.filter(|figures| !figures.tables.is_empty()) else { return };
-        let (tables, table) = (figures.tables.len(), &figures.tables[self.table]);
+    /// Handles a key press.
+    pub fn press(&mut self, key: KeyCode, summary: Option<&Summary>) {
+        let Some(summary) = summary.filter(|summary| !summary.tables.is_empty()) else { return };
+        let (tables, table) = (summary.tables.len(), &summary.tables[self.table]);
         let rows = self.rows(table);
         let (columns, last) = (table.columns.len(), rows.len().saturating_sub(1));
         match key {
@@ -64,7 +64,7 @@ impl Screen {
             KeyCode::Enter => {
                 let has_details = |it: &Table| DETAILS.contains(&(table.name, it.name));
                 if let Some((table, row)) =
-                    figures.tables.iter().position(has_details).zip(rows.get(self.row))
+                    summary.tables.iter().position(has_details).zip(rows.get(self.row))
                 {
                     *self = Screen {
                         table,
@@ -78,20 +78,20 @@ impl Screen {
     }
 
     /// Draws everything.
-    pub fn draw(&self, frame: &mut Frame<'_>, figures: Option<&Figures>) {
+    pub fn draw(&self, frame: &mut Frame<'_>, summary: Option<&Summary>) {
         let lines = [1, 1, 3, 1, 1].map(Constraint::Length);
         let parts = lines.into_iter().chain([Constraint::Fill(1), Constraint::Length(1)]);
         let parts = Layout::vertical(parts).split(frame.area());
         frame.render_widget(Line::from(KEYS).dim(), parts[6]);
-        let Some(figures) = figures else { return frame.render_widget("asks the nodes", parts[0]) };
-        frame.render_widget(Line::from(figures.headline.as_str()).bold(), parts[0]);
-        frame.render_widget(requests(figures), parts[2]);
-        let Some(table) = figures.tables.get(self.table) else { return };
+        let Some(summary) = summary else { return frame.render_widget("asks the nodes", parts[0]) };
+        frame.render_widget(Line::from(summary.headline.as_str()).bold(), parts[0]);
+        frame.render_widget(requests(summary), parts[2]);
+        let Some(table) = summary.tables.get(self.table) else { return };
         let name = |(at, it): (usize, &Table)| match at == self.table {
             true => Span::from(format!("[{}]", it.name)).bold(),
             false => Span::from(format!(" {} ", it.name)),
         };
-        let names: Vec<Span<'_>> = figures.tables.iter().enumerate().map(name).collect();
+        let names: Vec<Span<'_>> = summary.tables.iter().enumerate().map(name).collect();
         frame.render_widget(Line::from(names), parts[4]);
         let mut chosen = TableState::new().with_selected(self.row);
         frame.render_stateful_widget(self.table(table), parts[5], &mut chosen);
@@ -108,7 +108,7 @@ impl Screen {
     }
 
     fn table<'a>(&self, table: &'a Table) -> TableWidget<'a> {
-        // The first column is a name, and so is one without numbers.
+        // The first column and any non-numeric column are treated as names.
         let is_name = |at: usize| {
             table.rows.iter().all(|row| row.get(at).is_none_or(|cell| cell.number.is_none()))
         };
@@ -127,7 +127,7 @@ impl Screen {
             let cells = table.rows.iter().filter_map(|row| row.get(at));
             let widest = cells.map(|cell| cell.text.chars().count()).max().unwrap_or(0);
             match at + 1 == table.columns.len() && is_name(at) && !table.rows.is_empty() {
-                // A long text takes no room from the other columns.
+                // Keep long text from squeezing the other columns.
                 true => Constraint::Fill(1),
                 false => Constraint::Length(widest.max(table.columns[at].len()) as u16),
             }
@@ -139,21 +139,21 @@ impl Screen {
     }
 }
 
-/// Names in their order, numbers from the largest.
+/// Sorts names in ascending and numbers in descending order.
 fn order(a: Option<&Cell>, b: Option<&Cell>) -> Ordering {
     match (a.and_then(|cell| cell.number), b.and_then(|cell| cell.number)) {
         (Some(a), Some(b)) => b.total_cmp(&a),
-        // The rows come in the order of their names.
+        // The rows are already sorted by name.
         _ => Ordering::Equal,
     }
 }
 
-fn requests(figures: &Figures) -> TableWidget<'_> {
+fn requests(summary: &Summary) -> TableWidget<'_> {
     let line = |name: &'static str, of: &dyn Fn(&(&'static str, f64, u64)) -> String| {
-        let cells = figures.requests.iter().map(|kind| Line::from(of(kind)).right_aligned());
+        let cells = summary.requests.iter().map(|kind| Line::from(of(kind)).right_aligned());
         Row::new([Line::from(name)].into_iter().chain(cells))
     };
-    let widths = [12].into_iter().chain(figures.requests.iter().map(|_| 7));
+    let widths = [12].into_iter().chain(summary.requests.iter().map(|_| 7));
     let rows = [
         line("", &|(name, ..)| (*name).into()).bold(),
         line("per second", &|(_, rate, _)| short(*rate)),
@@ -173,10 +173,10 @@ mod tests {
         Cell { text: text.into(), number }
     }
 
-    fn figures() -> Figures {
+    fn summary() -> Summary {
         let row = |name: &str, rate: f64| vec![cell(name, None), cell(&short(rate), Some(rate))];
         let columns = &["node", "requests/s"];
-        Figures {
+        Summary {
             headline: "all is well: nodes 2, shards 1".into(),
             requests: vec![("get", 1204.4, 430), ("scan", 0.0, 0), ("write", 311.0, 2_100)],
             tables: vec![
@@ -186,9 +186,9 @@ mod tests {
         }
     }
 
-    fn seen(screen: &Screen, figures: Option<&Figures>) -> String {
+    fn seen(screen: &Screen, summary: Option<&Summary>) -> String {
         let mut terminal = Terminal::new(TestBackend::new(70, 11)).unwrap();
-        terminal.draw(|frame| screen.draw(frame, figures)).unwrap();
+        terminal.draw(|frame| screen.draw(frame, summary)).unwrap();
         let lines = terminal.backend().to_string();
         let lines = lines.lines().map(|line| line.trim_matches('"').trim_end());
         lines.collect::<Vec<_>>().join("\n")
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn screen_shows_the_chosen_table_in_the_chosen_order() {
-        let (figures, mut screen) = (figures(), Screen::default());
+        let (summary, mut screen) = (summary(), Screen::default());
         let head = "\
 all is well: nodes 2, shards 1
 
@@ -205,15 +205,15 @@ per second      1204       0     311
 p99 ms          0.43       -    2.10
 ";
         let check = |screen: &Screen, rest: &str| {
-            assert_eq!(seen(screen, Some(&figures)), format!("{head}\n{rest}{KEYS}"));
+            assert_eq!(seen(screen, Some(&summary)), format!("{head}\n{rest}{KEYS}"));
         };
         check(&screen, "[nodes] clients\nnode  requests/s\nn1           5.0\nn2            70\n");
-        screen.press(KeyCode::Right, Some(&figures));
+        screen.press(KeyCode::Right, Some(&summary));
         check(&screen, "[nodes] clients\nnode  requests/s\nn2            70\nn1           5.0\n");
-        screen.press(KeyCode::Down, Some(&figures));
-        screen.press(KeyCode::Down, Some(&figures));
+        screen.press(KeyCode::Down, Some(&summary));
+        screen.press(KeyCode::Down, Some(&summary));
         assert_eq!(screen.row, 1, "the last row");
-        screen.press(KeyCode::Tab, Some(&figures));
+        screen.press(KeyCode::Tab, Some(&summary));
         check(&screen, " nodes [clients]\nclient\n\n\n");
         screen.press(KeyCode::Left, None);
         assert!(seen(&screen, None).starts_with("asks the nodes"));

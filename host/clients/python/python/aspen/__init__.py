@@ -48,14 +48,14 @@ __all__ = [
     "open_async",
 ]
 
-# Before the interpreter is gone: operations under way would look for it.
+# Before the interpreter is gone: operations in progress would look for it.
 atexit.register(_aspen.end)
 
 
 def connect(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> Client:
     """Connects to a cluster.
 
-    ``ticket``: the folder of ``aspen dev`` or of a node, a ticket's file, or its text. ``timeout``: the seconds that an operation
+    ``ticket``: the directory of ``aspen dev`` or of a node, a ticket's file, or its text. ``timeout``: the seconds that an operation
     may take with all its repeats, 30 if none are given.
     """
     limit = _arguments.optional_seconds("timeout", timeout)
@@ -69,17 +69,17 @@ async def connect_async(ticket: StrPath = ".aspen", *, timeout: Duration | None 
     return AsyncClient(await _aspen.connect(_arguments.ticket(ticket), limit, loop), loop)
 
 
-def open(folder: StrPath, *, shards: int = 1) -> Client:
+def open(directory: StrPath, *, shards: int = 1) -> Client:
     """Opens a store in this process, without a server; creates the store if there is none.
 
-    Writes are durable in ``folder``, which one process at a time can open. Close the client before you open the folder again:
+    Writes are durable in ``directory``, which one process at a time can open. Close the client before you open the directory again:
     ``with aspen.open("data") as client``. ``shards``, from 1 to 256, are for a store that is created: each writes and runs functions
     on a thread of its own.
     """
-    return Client(_aspen.open(folder, _arguments.integer("shards", shards), None), None)
+    return Client(_aspen.open(directory, _arguments.integer("shards", shards), None), None)
 
 
-async def open_async(folder: StrPath, *, shards: int = 1) -> AsyncClient:
+async def open_async(directory: StrPath, *, shards: int = 1) -> AsyncClient:
     """Opens a store in this process as :func:`open` does, for asyncio."""
     loop = _aspen.EventLoop(asyncio.get_running_loop())
-    return AsyncClient(await _aspen.open(folder, _arguments.integer("shards", shards), loop), loop)
+    return AsyncClient(await _aspen.open(directory, _arguments.integer("shards", shards), loop), loop)

@@ -139,7 +139,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Ends the connection, and closes the store if that is in this process. Requests under way fail."""
+        """Ends the connection, and closes the store if that is in this process. Requests in progress fail."""
         await self._inner.close(self._loop)
 
     async def get(self, key: Text) -> Record | None:
@@ -166,13 +166,13 @@ class AsyncClient:
         limit: int | None = 0,
         reverse: bool = False,
         keys_only: bool = False,
-        one_moment: bool = False,
+        snapshot: bool = False,
     ) -> AsyncGenerator[Item, None]:
         """Gives the keys that begin with ``prefix``, in order; at most ``limit``, all if 0 or ``None``.
 
-        ``one_moment``: the whole scan is of one moment on all shards.
+        ``snapshot``: the whole scan is of one moment on all shards.
         """
-        scan = await self._inner.scan(prefix, _arguments.limit(limit), (reverse, keys_only, one_moment), self._loop)
+        scan = await self._inner.scan(prefix, _arguments.limit(limit), (reverse, keys_only, snapshot), self._loop)
         try:
             while (page := await scan.next_page(self._loop)) is not None:
                 for item in page:

@@ -137,7 +137,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Ends the connection, and closes the store if that is in this process. Requests under way fail."""
+        """Ends the connection, and closes the store if that is in this process. Requests in progress fail."""
         self._inner.close(self._loop)
 
     def get(self, key: Text) -> Record | None:
@@ -164,13 +164,13 @@ class Client:
         limit: int | None = 0,
         reverse: bool = False,
         keys_only: bool = False,
-        one_moment: bool = False,
+        snapshot: bool = False,
     ) -> Generator[Item, None, None]:
         """Gives the keys that begin with ``prefix``, in order; at most ``limit``, all if 0 or ``None``.
 
-        ``one_moment``: the whole scan is of one moment on all shards.
+        ``snapshot``: the whole scan is of one moment on all shards.
         """
-        scan = self._inner.scan(prefix, _arguments.limit(limit), (reverse, keys_only, one_moment), self._loop)
+        scan = self._inner.scan(prefix, _arguments.limit(limit), (reverse, keys_only, snapshot), self._loop)
         try:
             while (page := scan.next_page(self._loop)) is not None:
                 for item in page:

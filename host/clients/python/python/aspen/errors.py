@@ -17,7 +17,7 @@ class Unreachable(AspenError):
 
 
 class OpenError(AspenError):
-    """The store in a folder cannot be opened: it is in use, damaged, or of another version."""
+    """The store in a directory cannot be opened: it is in use, corrupt, or of another version."""
 
 
 class OutcomeUnknown(AspenError):
@@ -47,7 +47,7 @@ class Compacted(AspenError):
 class Closed(AspenError):
     """The client is closed, the transaction is over, or the process was forked after the client connected.
 
-    A write that was under way when the client closed may still have been applied.
+    A write that was in progress when the client closed may still have been applied.
     """
 
 

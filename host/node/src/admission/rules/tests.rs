@@ -1,6 +1,6 @@
-//! The rules of admission control, with time passed in.
+//! Tests of the admission control rules, using simulated time.
 //!
-//! Each test is one claim about who may run when. Leaves out the waiting itself (`control.rs`).
+//! Each test checks one claim about when calls may run. Out of scope: waiting (`control.rs`).
 
 use super::*;
 use crate::limits::{ALONE_PLACES, FUNCTIONS_KNOWN_MAX, HEAVY_REST, HEAVY_REST_MAX};
@@ -9,7 +9,7 @@ const SHARD: Executor = Executor::apply(ShardId::new(0));
 const OTHER_SHARD: Executor = Executor::apply(ShardId::new(1));
 const BACKGROUND: Executor = Executor::background(ShardId::new(0));
 
-/// The time that one call takes.
+/// The duration of one call.
 const T: Duration = Duration::from_millis(60);
 
 struct Node {
@@ -44,7 +44,7 @@ impl Node {
         self.rules.note_run(self.at(), executor, (&component, function), took, fuel)
     }
 
-    /// A heavy call that is inside takes `T` and leaves.
+    /// Completes an admitted heavy call after `T`.
     fn run(&mut self, executor: Executor) {
         self.now += T;
         self.ran(executor, "heavy", T, 20_000_000);
@@ -103,7 +103,7 @@ fn heavy_function_alone_does_not_wait() {
         }
         (0..ALONE_PLACES).for_each(|_| node.run(SHARD));
     }
-    // Somebody came and went: one at a time, but for as long as nobody else comes at once.
+    // After other work, calls run one at a time, but without a pause until more work arrives.
     node.other(SHARD);
     node.now += Duration::from_secs(60);
     node.ran(SHARD, "heavy", T, 20_000_000);
@@ -119,7 +119,7 @@ fn heavy_function_alone_does_not_wait() {
 }
 
 #[test]
-fn door_opens_when_it_says() {
+fn gate_opens_when_it_says() {
     let mut node = Node::new(1);
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
     let place = waits(loop {
@@ -150,14 +150,14 @@ fn light_functions_pass_whatever_heavy_ones_do() {
             _ => None,
         })
         .collect();
-    // The first was cheap: all others pass with it.
+    // The first call was cheap, so all the others are admitted.
     assert!(node.ran(SHARD, "light", Duration::from_micros(20), 9_000));
     assert_eq!(node.admit().len(), waiting.len());
     for executor in [SHARD, OTHER_SHARD, BACKGROUND] {
         assert_eq!(node.arrive(1, executor, "light"), Admission::Light);
     }
-    // The thread was held up, but the function used little fuel; or it failed at once, for which
-    // all fuel is charged.
+    // Either the thread stalled while the function used little fuel, or the function failed
+    // immediately and was charged its entire fuel limit.
     node.ran(SHARD, "light", T, 9_000);
     node.ran(SHARD, "light", Duration::from_micros(20), 20_000_000);
     assert_eq!(node.arrive(1, SHARD, "light"), Admission::Light);
@@ -186,7 +186,7 @@ fn callers_take_turns() {
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
     let many: Vec<QueuePlace> = (0..50).map(|_| waits(node.arrive(1, SHARD, "heavy"))).collect();
     let mut order = vec![];
-    // The second caller has one call at a time, and each waits for one of the first's.
+    // The second caller sends one call at a time; each waits behind one call from the first.
     let mut second = waits(node.arrive(2, SHARD, "heavy"));
     for _ in 0..6 {
         node.run(SHARD);
@@ -255,7 +255,7 @@ fn calls_that_passed_as_light_are_paid_back() {
     assert_eq!(node.admit(), []);
     node.now = paid;
     assert_eq!(node.admit().len(), 1);
-    // But not for ever.
+    // The delay is capped.
     node.ran(SHARD, "heavy", Duration::from_secs(3_600), 20_000_000);
     assert!(node.rules.node.closed_until.unwrap() <= node.at() + HEAVY_REST_MAX);
 }

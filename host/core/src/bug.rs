@@ -1,0 +1,262 @@
+//! Bugs that the simulator injects, one at a time, to show that it can detect them.
+//!
+//! Each is a realistic mistake, injected where it would naturally occur. Guarantees that none
+//! exists outside the simulator: without `--cfg madsim`, [`is_injected`] is the constant `false`
+//! and the code is compiled out.
+
+/// A bug that the simulator can inject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Bug {
+    /// The log acknowledges entries before they are on disk.
+    AckBeforeSync = 1,
+    /// A restarted replica applies its whole log, committed or not.
+    ApplyBeforeCommit,
+    /// A transaction commits without validating its reads.
+    SkipReadValidation,
+    /// A repeated request is applied again.
+    ForgetSessions,
+    /// A call's cost depends on earlier calls on the same machine, as if its heap were reused.
+    ReuseInstance,
+    /// Leases and sessions expire by the clock of the replica that applies the entry.
+    LocalClockExpiry,
+    /// The log is deleted up to the committed entries, not up to the state on disk.
+    PurgeEarly,
+    /// A leader serves reads without confirming its leadership.
+    StaleRead,
+    /// Transactions and reads ignore cross-shard locks.
+    IgnoreLocks,
+    /// A node deletes a replica as soon as a move is planned, while its group still depends on it.
+    DeleteUnasked,
+    /// A multi-shard view is pinned without pausing the shards.
+    OpenGate,
+    /// A one-time schedule is not removed after it runs.
+    RunAgain,
+    /// A cross-shard call commits even though its alias now points to another component.
+    OldComponent,
+    /// A replica that comes back empty votes before it has its former entries.
+    ForgetPromise,
+    /// A limited range read is validated only from the first key found.
+    ShortScan,
+    /// A lease id does not identify its shard.
+    NamelessLease,
+    /// A leader stamps entries by its own clock, however far that is from the other nodes' clocks.
+    UnboundedStamp,
+    /// A leader without a quorum prevents the voters it can reach from electing a new one.
+    HoldVoters,
+    /// A leader that has lost its quorum reports its shard as fresh.
+    ClaimFreshness,
+    /// The log is truncated by entry count, regardless of size.
+    CutByCount,
+    /// Changes are unreadable while being flushed, and the gap goes undetected.
+    LoseChanges,
+    /// A consumer worker commits after another has taken over.
+    UncheckedCursor,
+    /// A cross-shard transaction uses each shard's entry time instead of its decision time.
+    OwnTimes,
+    /// An isolated node keeps using its old access list indefinitely.
+    OldPermissions,
+    /// A quota ignores writes prepared by cross-shard transactions.
+    UnreservedQuota,
+    /// A backup writes its manifest before its parts.
+    ManifestFirst,
+    /// A restarted continuous backup resumes from now instead of from its last segment.
+    ForgetStart,
+    /// A restore skips a missing segment.
+    IgnoreHole,
+    /// A restore expires all leases immediately.
+    EndLeases,
+    /// A decision's timestamp is not advanced to those of the votes.
+    IgnoreVotes,
+    /// A shard finishes a transaction without advancing its clock to the commit time.
+    SlowFinish,
+    /// A client ignores the timestamp returned with a conflict.
+    TimelessConflict,
+    /// A timestamp is considered closed as soon as the shard reaches that millisecond.
+    EqualTime,
+    /// A leader closes a timestamp using its own clock, without confirming its leadership.
+    UnconfirmedMark,
+    /// A timestamp is closed while prepared transactions may still commit before it.
+    MarkBeforeFinish,
+    /// A watermark overtakes earlier changes.
+    MarkOvertakes,
+    /// A watch token lags, so a resumed watch redelivers revisions.
+    RepeatRevision,
+    /// A replica deletes changes that are not behind the horizon yet.
+    PruneEarly,
+    /// A replica installs a snapshot without the preceding changes, but keeps its old horizon.
+    SnapshotGap,
+    /// A consumer stores its cursor after the effects, in another transaction.
+    CursorApart,
+    /// Callers in a batch receive each other's outcomes.
+    MixedBatch,
+    /// A cross-shard call is given the next revision of its coordinator's shard.
+    GuessedRevision,
+    /// A cross-shard call's timestamp is not advanced to that of the records it reads.
+    EarlyCallTime,
+    /// Quorum-loss recovery rolls back prepares whose transaction has committed.
+    AbortOnRecovery,
+    /// A group adds a voter while an existing voter is unresponsive.
+    GrowBesideSilent,
+    /// A leader does not repair a follower whose log went backwards.
+    IgnoreRollback,
+    /// A restore takes schedules and quotas from the end of a segment.
+    LateCatalog,
+    /// A backup counts as good if the files that it has match their checksums.
+    TrustChecksums,
+    /// The time that a client sends is bounded by the shard's clock, which it has advanced.
+    ClientMovesClock,
+    /// Any writer may use another principal's lease.
+    OwnerlessLease,
+    /// A schedule runs after its author was removed.
+    OrphanSchedule,
+    /// One tenant may hold all read views of a shard.
+    UnsharedViews,
+    /// Errors bypass the filter for responses.
+    RawErrors,
+}
+
+impl Bug {
+    pub const ALL: [Bug; 53] = [
+        Bug::AckBeforeSync,
+        Bug::ApplyBeforeCommit,
+        Bug::SkipReadValidation,
+        Bug::ForgetSessions,
+        Bug::ReuseInstance,
+        Bug::LocalClockExpiry,
+        Bug::PurgeEarly,
+        Bug::StaleRead,
+        Bug::IgnoreLocks,
+        Bug::DeleteUnasked,
+        Bug::OpenGate,
+        Bug::RunAgain,
+        Bug::OldComponent,
+        Bug::ForgetPromise,
+        Bug::ShortScan,
+        Bug::NamelessLease,
+        Bug::UnboundedStamp,
+        Bug::HoldVoters,
+        Bug::ClaimFreshness,
+        Bug::CutByCount,
+        Bug::LoseChanges,
+        Bug::UncheckedCursor,
+        Bug::OwnTimes,
+        Bug::OldPermissions,
+        Bug::UnreservedQuota,
+        Bug::ManifestFirst,
+        Bug::ForgetStart,
+        Bug::IgnoreHole,
+        Bug::EndLeases,
+        Bug::IgnoreVotes,
+        Bug::SlowFinish,
+        Bug::TimelessConflict,
+        Bug::EqualTime,
+        Bug::UnconfirmedMark,
+        Bug::MarkBeforeFinish,
+        Bug::MarkOvertakes,
+        Bug::RepeatRevision,
+        Bug::PruneEarly,
+        Bug::SnapshotGap,
+        Bug::CursorApart,
+        Bug::MixedBatch,
+        Bug::GuessedRevision,
+        Bug::EarlyCallTime,
+        Bug::AbortOnRecovery,
+        Bug::GrowBesideSilent,
+        Bug::IgnoreRollback,
+        Bug::LateCatalog,
+        Bug::TrustChecksums,
+        Bug::ClientMovesClock,
+        Bug::OwnerlessLease,
+        Bug::OrphanSchedule,
+        Bug::UnsharedViews,
+        Bug::RawErrors,
+    ];
+
+    /// Returns the name that the simulation's options use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Bug::AckBeforeSync => "ack-before-sync",
+            Bug::ApplyBeforeCommit => "apply-before-commit",
+            Bug::SkipReadValidation => "skip-read-validation",
+            Bug::ForgetSessions => "forget-sessions",
+            Bug::ReuseInstance => "reuse-instance",
+            Bug::LocalClockExpiry => "local-clock-expiry",
+            Bug::PurgeEarly => "purge-early",
+            Bug::StaleRead => "stale-read",
+            Bug::IgnoreLocks => "ignore-locks",
+            Bug::DeleteUnasked => "delete-unasked",
+            Bug::OpenGate => "open-gate",
+            Bug::RunAgain => "run-again",
+            Bug::OldComponent => "old-component",
+            Bug::ForgetPromise => "forget-promise",
+            Bug::ShortScan => "short-scan",
+            Bug::NamelessLease => "nameless-lease",
+            Bug::UnboundedStamp => "unbounded-stamp",
+            Bug::HoldVoters => "hold-voters",
+            Bug::ClaimFreshness => "claim-freshness",
+            Bug::CutByCount => "cut-by-count",
+            Bug::LoseChanges => "lose-changes",
+            Bug::UncheckedCursor => "unchecked-cursor",
+            Bug::OwnTimes => "own-times",
+            Bug::OldPermissions => "old-permissions",
+            Bug::UnreservedQuota => "unreserved-quota",
+            Bug::ManifestFirst => "manifest-first",
+            Bug::ForgetStart => "forget-start",
+            Bug::IgnoreHole => "ignore-hole",
+            Bug::EndLeases => "end-leases",
+            Bug::IgnoreVotes => "ignore-votes",
+            Bug::SlowFinish => "slow-finish",
+            Bug::TimelessConflict => "timeless-conflict",
+            Bug::EqualTime => "equal-time",
+            Bug::UnconfirmedMark => "unconfirmed-mark",
+            Bug::MarkBeforeFinish => "mark-before-finish",
+            Bug::MarkOvertakes => "mark-overtakes",
+            Bug::RepeatRevision => "repeat-revision",
+            Bug::PruneEarly => "prune-early",
+            Bug::SnapshotGap => "snapshot-gap",
+            Bug::CursorApart => "cursor-apart",
+            Bug::MixedBatch => "mixed-pack",
+            Bug::GuessedRevision => "guessed-revision",
+            Bug::EarlyCallTime => "early-call-time",
+            Bug::AbortOnRecovery => "abort-on-recovery",
+            Bug::GrowBesideSilent => "grow-beside-silent",
+            Bug::IgnoreRollback => "ignore-rollback",
+            Bug::LateCatalog => "late-catalog",
+            Bug::TrustChecksums => "trust-checksums",
+            Bug::ClientMovesClock => "client-moves-clock",
+            Bug::OwnerlessLease => "ownerless-lease",
+            Bug::OrphanSchedule => "orphan-schedule",
+            Bug::UnsharedViews => "unshared-views",
+            Bug::RawErrors => "raw-errors",
+        }
+    }
+}
+
+#[cfg(madsim)]
+static INJECTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
+
+/// Injects a bug for the lifetime of this process.
+#[cfg(madsim)]
+pub fn inject(bug: Bug) {
+    INJECTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);
+}
+
+/// True if the bug is injected.
+#[cfg(madsim)]
+pub fn is_injected(bug: Bug) -> bool {
+    INJECTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
+}
+
+/// False: nothing is injected outside of the simulation.
+#[cfg(not(madsim))]
+pub const fn is_injected(_: Bug) -> bool {
+    false
+}
+
+/// Reads the clock of this machine, which no replica may do.
+#[cfg(madsim)]
+pub(crate) fn local_clock() -> crate::ids::Timestamp {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    crate::ids::Timestamp::new(since.map_or(0, |since| since.as_millis() as u64))
+}

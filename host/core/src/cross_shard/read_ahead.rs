@@ -1,0 +1,255 @@
+//! [`ReadAhead`]: a view for a cross-shard call, whose reads are not known in advance.
+//!
+//! ```text
+//! run 1   get a: not known yet            -> a is read from its shard
+//! run 2   get a, get b: not known yet     -> b is read from its shard
+//! run 3   get a, get b, put a, put b: returned     reads { a, b }, writes { a, b }
+//! ```
+//!
+//! A run stops at the first read that has not been fetched ([`ReadAhead::need`]). The driver
+//! fetches it and reruns the function. Functions are deterministic, so each run gets at least as
+//! far as the last. Guarantees that [`ReadAhead::reads`] covers everything a run observed,
+//! including absent keys in ranges, and nothing beyond the last key that a scan returned.
+//! Validating these reads makes the run atomic. Out of scope: how and how often reads are fetched.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::ids::{ComponentHash, Name, Revision, ShardId};
+use crate::key::{Key, KeyRange};
+use crate::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
+use crate::protocol::Page;
+use crate::refusal::Refusal;
+use crate::transaction::Read;
+use crate::view::{Alias, Components, HostError, Record, View};
+
+/// The reads that are known so far, as a view for the next run.
+#[derive(Debug)]
+pub struct ReadAhead {
+    component: ComponentHash,
+    code: Bytes,
+    records: BTreeMap<Key, Option<Record>>,
+    scans: Vec<ScanProgress>,
+    bytes: usize,
+    need: RefCell<Option<Need>>,
+}
+
+/// The read that blocked a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Keys, sorted and deduplicated.
+    Keys(Vec<Key>),
+    /// The next page of a range.
+    Page {
+        /// The rest of the range that is not known yet.
+        rest: KeyRange,
+        /// True to read from the end of the range.
+        reverse: bool,
+    },
+}
+
+#[derive(Debug)]
+struct ScanProgress {
+    range: KeyRange,
+    reverse: bool,
+    items: Vec<(Key, Record)>,
+    /// The rest of the range that is not known yet.
+    rest: Option<KeyRange>,
+    /// The fetched pieces, each with its shard and revision.
+    pieces: Vec<(KeyRange, ShardId, Revision)>,
+    /// The number of items returned to a run. Exceeds the item count if the run read past the end.
+    reported: Cell<usize>,
+}
+
+impl ReadAhead {
+    /// Creates a view that contains only the component.
+    pub fn new(component: ComponentHash, code: Bytes) -> Self {
+        let (records, scans, need) = Default::default();
+        Self { component, code, records, scans, bytes: 0, need }
+    }
+
+    /// Takes the read that blocked the last run; `None` if the run completed.
+    pub fn need(&mut self) -> Option<Need> {
+        self.need.take()
+    }
+
+    /// Adds the record of a key.
+    pub fn knows_key(&mut self, key: Key, record: Option<Record>) -> Result<(), Refusal> {
+        self.bytes += key.as_bytes().len();
+        self.bytes += record.as_ref().map_or(0, |record| record.value.as_bytes().len());
+        self.records.insert(key, record);
+        self.check()
+    }
+
+    /// Adds one page from each shard that the range spans. The known part extends to the earliest
+    /// end of a non-final page; items beyond that are fetched again.
+    pub fn knows_pages(
+        &mut self,
+        rest: &KeyRange,
+        reverse: bool,
+        pages: Vec<(ShardId, Page)>,
+    ) -> Result<(), Refusal> {
+        let is_it =
+            |scan: &ScanProgress| scan.reverse == reverse && scan.rest.as_ref() == Some(rest);
+        let at = self.scans.iter().position(is_it).unwrap_or_else(|| {
+            let (items, pieces, reported) = Default::default();
+            let (range, rest) = (rest.clone(), Some(rest.clone()));
+            self.scans.push(ScanProgress { range, reverse, items, rest, pieces, reported });
+            self.scans.len() - 1
+        });
+        let scan = &mut self.scans[at];
+        let left = |(_, page): &(ShardId, Page)| {
+            let last = page.items.last().filter(|_| page.more);
+            last.map(|last| rest.beyond(&last.key, reverse))
+        };
+        let lefts = pages.iter().filter_map(left);
+        scan.rest = match reverse {
+            false => lefts.min_by(|a, b| a.start.cmp(&b.start)),
+            true => lefts.max_by(|a, b| a.end.cmp(&b.end)),
+        };
+        let piece = match (&scan.rest, reverse) {
+            (None, _) => rest.clone(),
+            (Some(left), false) => {
+                KeyRange { start: rest.start.clone(), end: Some(left.start.clone()) }
+            }
+            (Some(left), true) => {
+                let start = left.end.clone().unwrap_or_default();
+                KeyRange { start, end: rest.end.clone() }
+            }
+        };
+        let mut items = BTreeMap::new();
+        for (shard, page) in pages {
+            scan.pieces.push((piece.clone(), shard, page.revision));
+            let known = page.items.into_iter().filter(|item| piece.contains(item.key.as_bytes()));
+            items.extend(known.map(|item| (item.key, item.record)));
+        }
+        for (key, record) in &items {
+            self.bytes += key.as_bytes().len() + record.value.as_bytes().len();
+        }
+        match reverse {
+            false => scan.items.extend(items),
+            true => scan.items.extend(items.into_iter().rev()),
+        }
+        self.check()
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        let pieces: usize = self.scans.iter().map(|scan| scan.pieces.len()).sum();
+        let reads = self.records.len() + pieces;
+        if reads > TXN_OPS_MAX {
+            return Err(Refusal::TooManyReadsAndWrites { reads: reads as u64, writes: 0 });
+        }
+        let bytes = self.bytes as u64;
+        if self.bytes > READ_BYTES_MAX { Err(Refusal::CallReadsTooLarge { bytes }) } else { Ok(()) }
+    }
+
+    /// Returns all reads that the runs observed.
+    pub fn reads(&self) -> Vec<Read> {
+        let keys = self.records.iter().map(|(key, record)| Read::key(key.clone(), record));
+        let ranges = self.scans.iter().flat_map(ScanProgress::reported_pieces);
+        let ranges = ranges.map(|(range, shard, revision)| Read::Range {
+            range,
+            unchanged_since: revision,
+            shard: Some(shard),
+        });
+        keys.chain(ranges).collect()
+    }
+
+    /// Returns the record of a key, if a read of the key or a scan has it in the read set.
+    fn record(&self, key: &Key) -> Option<Option<Record>> {
+        let scanned = || self.scans.iter().find_map(|scan| scan.record(key)).cloned().map(Some);
+        self.records.get(key).cloned().or_else(scanned)
+    }
+
+    fn needs(&self, need: Need) -> HostError {
+        *self.need.borrow_mut() = Some(need);
+        HostError::new("reading ahead", "it is not known yet")
+    }
+}
+
+impl ScanProgress {
+    /// Returns the record of a key that a run has scanned. Later items are not in the read set.
+    fn record(&self, key: &Key) -> Option<&Record> {
+        let scanned = &self.items[..self.reported.get().min(self.items.len())];
+        let order =
+            |(item, _): &(Key, Record)| if self.reverse { key.cmp(item) } else { item.cmp(key) };
+        scanned.binary_search_by(order).ok().map(|at| &scanned[at].1)
+    }
+
+    /// Returns the pieces up to the last item that a run observed.
+    fn reported_pieces(&self) -> impl Iterator<Item = (KeyRange, ShardId, Revision)> {
+        let last = self.reported.get().checked_sub(1).and_then(|at| self.items.get(at));
+        let reported = move |range: &KeyRange| match last {
+            Some((last, _)) => range.up_to(last, self.reverse),
+            None => range.clone(),
+        };
+        let pieces = self.pieces.iter();
+        let pieces =
+            pieces.map(move |(range, shard, revision)| (reported(range), *shard, *revision));
+        pieces.filter(|(range, ..)| !range.is_empty())
+    }
+}
+
+impl View for ReadAhead {
+    fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        self.record(key).ok_or_else(|| self.needs(Need::Keys(vec![key.clone()])))
+    }
+
+    fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
+        let missing: BTreeSet<_> = keys.iter().filter(|key| self.record(key).is_none()).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(self.needs(Need::Keys(missing.into_iter().cloned().collect())))
+    }
+
+    fn scan(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let is_it = |scan: &&ScanProgress| scan.range == *range && scan.reverse == reverse;
+        let Some(scan) = self.scans.iter().find(is_it) else {
+            return Err(self.needs(Need::Page { rest: range.clone(), reverse }));
+        };
+        for (at, (key, record)) in scan.items.iter().enumerate() {
+            if !visit(key.as_bytes(), record.clone()) {
+                scan.reported.set(scan.reported.get().max(at + 1));
+                return Ok(());
+            }
+        }
+        match &scan.rest {
+            // The function will be rerun, and may stop on the next page.
+            Some(rest) => Err(self.needs(Need::Page { rest: rest.clone(), reverse })),
+            None => {
+                scan.reported.set(usize::MAX);
+                Ok(())
+            }
+        }
+    }
+
+    fn components(&self) -> &dyn Components {
+        self
+    }
+}
+
+impl Components for ReadAhead {
+    fn component(&self, hash: &ComponentHash) -> Result<Option<Bytes>, HostError> {
+        Ok((*hash == self.component).then(|| self.code.clone()))
+    }
+
+    fn alias(&self, _name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
+        Ok(None)
+    }
+
+    fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
+        Ok(vec![])
+    }
+}

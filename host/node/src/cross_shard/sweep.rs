@@ -1,0 +1,131 @@
+//! Sweeps for abandoned cross-shard transactions.
+//!
+//! Guarantees that a shard's leader resolves abandoned locks, completes partially applied commits,
+//! and discards the records of commits that every shard has applied.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use aspen_core::ids::{Caller, ShardId, TxnId};
+use aspen_core::protocol::Command;
+use aspen_core::two_phase::{Decision, Finish};
+use aspen_core::view::HostError;
+use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
+
+use crate::context::NodeContext;
+use crate::cross_shard::attempt::propose_on;
+use crate::cross_shard::locks::resolve;
+use crate::limits::{FINISH_WAIT, SWEEP_EVERY};
+use crate::replica::{Replica, ReplicaError};
+
+/// Transactions found by the previous sweep. Only those seen again are considered abandoned.
+type Sightings = BTreeSet<(ShardId, TxnId)>;
+
+/// Sweeps the shards that this node leads until the node is dropped.
+pub async fn sweep(node: Weak<NodeContext>) {
+    let mut before = Sightings::new();
+    loop {
+        tokio::time::sleep(SWEEP_EVERY).await;
+        let Some(node) = node.upgrade() else { return };
+        // An unresponsive shard must not delay the others.
+        let mut looks = FuturesUnordered::new();
+        for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
+            looks.push(sweep_shard(&node, replica, &before));
+        }
+        let mut found = Sightings::new();
+        while let Some(of_shard) = looks.next().await {
+            found.extend(of_shard);
+        }
+        drop(looks);
+        before = found;
+    }
+}
+
+/// Returns a shard's unfinished transactions, and cleans up those also found by the last sweep.
+async fn sweep_shard(node: &NodeContext, replica: Arc<Replica>, before: &Sightings) -> Sightings {
+    let replica = &*replica;
+    let Ok(UnfinishedTxns { locks, commits }) = UnfinishedTxns::of(replica).await else {
+        return Sightings::new();
+    };
+    let mut done = node.attempts().take_done(replica.id);
+    let is_left = |txn: &TxnId| before.contains(&(replica.id, *txn)) && !node.attempts().has(txn);
+    let found = locks.iter().map(|(txn, _)| txn).chain(commits.iter().map(|commit| &commit.txn));
+    let found: Sightings = found.map(|txn| (replica.id, *txn)).collect();
+    let mut work = FuturesUnordered::new();
+    for (txn, prepare_id) in locks.into_iter().filter(|(txn, _)| is_left(txn)) {
+        work.push(Leftover::Lock(txn, prepare_id).clean_up(node, replica));
+    }
+    for commit in commits {
+        if is_left(&commit.txn) && !done.contains(&commit.txn) {
+            work.push(Leftover::Commit(commit).clean_up(node, replica));
+        }
+    }
+    while let Some(completed) = work.next().await {
+        done.extend(completed);
+    }
+    drop(work);
+    if !done.is_empty() {
+        // If this fails, the next sweep finds them again.
+        let _: Result<Bytes, ReplicaError> = replica
+            .propose(replica.encoded_entry(Caller::LOCAL, None, Command::Forget(done)))
+            .await;
+    }
+    found
+}
+
+/// The transactions of a shard that are not finished everywhere.
+struct UnfinishedTxns {
+    /// Each prepared transaction, with its prepare_id.
+    locks: Vec<(TxnId, u64)>,
+    commits: Vec<UnfinishedCommit>,
+}
+
+/// A committed transaction that the shard coordinates.
+struct UnfinishedCommit {
+    txn: TxnId,
+    /// The final steps to apply on the other shards.
+    finishes: Vec<(ShardId, Finish)>,
+}
+
+impl UnfinishedTxns {
+    async fn of(replica: &Replica) -> Result<UnfinishedTxns, HostError> {
+        let look = replica.reader.inspect(|_, resident, _| {
+            let all = &resident.locks;
+            let locks = all.all_prepared().map(|(txn, held)| (*txn, held.prepare_id)).collect();
+            let committed = all.all_decided().filter(|(_, decision)| **decision != Decision::Abort);
+            let commit = |(txn, decision): (&TxnId, &Decision)| UnfinishedCommit {
+                txn: *txn,
+                finishes: decision.finishes(*txn),
+            };
+            let commits = committed.map(commit).collect();
+            Ok(UnfinishedTxns { locks, commits })
+        });
+        look.await
+    }
+}
+
+/// An abandoned lock or commit.
+enum Leftover {
+    Lock(TxnId, u64),
+    Commit(UnfinishedCommit),
+}
+
+impl Leftover {
+    /// Finishes the transaction. Returns its id if it is now committed on every shard.
+    async fn clean_up(self, node: &NodeContext, replica: &Replica) -> Option<TxnId> {
+        match self {
+            Leftover::Lock(txn, prepare_id) => {
+                resolve(node, replica, txn, prepare_id).await;
+                None
+            }
+            Leftover::Commit(UnfinishedCommit { txn, finishes }) => {
+                for (participant, finish) in finishes {
+                    let command = Command::Finish(finish);
+                    propose_on(node, participant, command, FINISH_WAIT).await?;
+                }
+                Some(txn)
+            }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Historical views, built by undoing later changes to the current state.
+//!
+//! ```text
+//! change log   r40: a 1 -> 2     r41: b 5 -> 6     r42: a 2 -> -
+//! current      b: 6
+//! after r40    a: 2   b: 5       each key's record before its first later change
+//! ```
+//!
+//! Guarantees either the exact historical records or an error explaining why they are unavailable.
+//! Changes are selected by timestamp instead of log position, because a cross-shard transaction may
+//! be logged after a change with a later timestamp. Timestamps for a single key never decrease. Out
+//! of scope: waiting for all changes up to a timestamp to be applied (`aspen-node`).
+
+use aspen_core::change::ChangeSet;
+use aspen_core::ids::{Revision, Timestamp};
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::protocol::At;
+use aspen_core::state::{ChangeLogStatus, Header};
+use aspen_core::view::HostError;
+
+use super::pinned::PinnedView;
+use super::reader::StateReader;
+use crate::limits::{RECORD_OVERHEAD_BYTES, UNDO_BYTES_MAX};
+use crate::memtable::Memtable;
+
+/// The reason a historical read is not possible.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HistoryRefusal {
+    /// The changes to undo are no longer retained.
+    Compacted(ChangeLogStatus),
+    /// The changes to undo exceed [`UNDO_BYTES_MAX`].
+    TooManyChanges,
+    /// This key's old value was not retained because too many were replaced together.
+    ValueNotKept(Key),
+}
+
+/// The previous records for the changes being undone.
+struct UndoBuffer<'a> {
+    range: &'a KeyRange,
+    at: At,
+    records: Memtable,
+    bytes: usize,
+    refusal: Option<HistoryRefusal>,
+}
+
+impl UndoBuffer<'_> {
+    /// Undoes a change set if it is later than the target time. Returns false if the history is
+    /// unavailable.
+    fn take(&mut self, set: &ChangeSet) -> bool {
+        if matches!(self.at, At::Time(time) if set.time <= time) {
+            return true;
+        }
+        let inside = |key: &Key| self.range.contains(key.as_bytes());
+        for change in set.changes.iter().filter(|change| inside(&change.key)) {
+            if self.records.records.contains_key(&change.key) {
+                continue;
+            }
+            let record = match change.before.as_ref().map(|before| before.record()) {
+                Some(None) => {
+                    self.refusal = Some(HistoryRefusal::ValueNotKept(change.key.clone()));
+                    return false;
+                }
+                Some(record) => record,
+                None => None,
+            };
+            let value = record.as_ref().map_or(0, |record| record.value.as_bytes().len());
+            self.bytes += change.key.as_bytes().len() + value + RECORD_OVERHEAD_BYTES;
+            self.records.records.insert(change.key.clone(), record);
+        }
+        if self.bytes > UNDO_BYTES_MAX {
+            self.refusal = Some(HistoryRefusal::TooManyChanges);
+        }
+        self.refusal.is_none()
+    }
+}
+
+impl StateReader {
+    /// Returns a view of `range` at a point in time that the replica has already applied. Aliases
+    /// and components are the current ones. Blocks on disk I/O while reading all later changes.
+    pub fn pin_historical(
+        &self,
+        range: &KeyRange,
+        at: At,
+    ) -> Result<Result<PinnedView, HistoryRefusal>, HostError> {
+        let found = match at {
+            At::Revision(revision) => self.time_of(revision)?.map(|time| (revision, time)),
+            At::Time(time) => self.revision_at(time)?.map(|revision| (revision, time)),
+        };
+        let (after, time) = match found {
+            Ok(found) => found,
+            Err(log) => return Ok(Err(HistoryRefusal::Compacted(log))),
+        };
+        let view = self.pin_now()?;
+        let present = view.header();
+        let mut undone =
+            UndoBuffer { range, at, records: Memtable::default(), bytes: 0, refusal: None };
+        let read =
+            self.changes(after, &mut |set| set.revision <= present.revision && undone.take(set))?;
+        if let Err(log) = read {
+            return Ok(Err(HistoryRefusal::Compacted(log)));
+        }
+        let header = Header { revision: after, clock: time, prepared: 0, ..present };
+        let historical = |refusal: Option<HistoryRefusal>, records| match refusal {
+            Some(refusal) => Err(refusal),
+            None => Ok(view.with(records, header)),
+        };
+        Ok(historical(undone.refusal, undone.records))
+    }
+
+    /// Returns a revision's timestamp. The inner error reports the horizon if it was compacted.
+    fn time_of(&self, revision: Revision) -> Result<Result<Timestamp, ChangeLogStatus>, HostError> {
+        let log = self.status().change_log;
+        if revision == log.horizon {
+            return Ok(Ok(log.horizon_time));
+        }
+        let mut time = log.horizon_time;
+        let before = Revision::new(revision.get().saturating_sub(1));
+        let read = self.changes(before, &mut |set| {
+            time = set.time;
+            false
+        })?;
+        Ok(read.map(|_| time))
+    }
+}

@@ -1,0 +1,88 @@
+//! Reclaims disk space by truncating the WAL and rewriting the file without its free pages.
+//!
+//! SQLite keeps the pages of deleted rows for reuse, and the WAL grows while a reader holds an old
+//! view. Guarantees that a new file is complete and durable before it is renamed into place. The
+//! old file remains in use if pending writes interrupt the copy or the disk is full. Out of scope:
+//! scheduling (`apply/worker.rs`).
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rusqlite::ErrorCode;
+use snafu::ResultExt;
+
+use super::error::StateFileError;
+use super::sqlite_state::SqliteState;
+use super::state_file::StateFile;
+use crate::error::{StateStorageSnafu, StoreError, chain};
+use crate::files;
+use crate::limits::{STATE_WASTE_BYTES_MAX, WAL_AT_REST_BYTES_MAX};
+
+/// A state in a new file.
+pub struct MovedState {
+    pub state: SqliteState,
+    pub file: StateFile,
+}
+
+/// Copies the state to a new file if `current` is mostly empty; otherwise truncates its WAL. Starts
+/// no further steps once `is_interrupted` is true.
+pub fn vacuum(
+    state: &mut SqliteState,
+    current: &StateFile,
+    is_interrupted: &AtomicBool,
+) -> Result<Option<MovedState>, StoreError> {
+    // Copy first, because a checkpoint would fill a file that is about to be deleted.
+    let moved = move_if_mostly_empty(state, current)?;
+    let must_end = || is_interrupted.load(Ordering::Relaxed);
+    if moved.is_some() || must_end() || state.wal_bytes() <= WAL_AT_REST_BYTES_MAX {
+        return Ok(moved);
+    }
+    state.prepare_checkpoint()?;
+    unless_interrupted(state.checkpoint(), "checkpointing", &current.path)?;
+    // There may now be enough disk space for the copy.
+    if must_end() { Ok(None) } else { move_if_mostly_empty(state, current) }
+}
+
+fn unless_interrupted<T>(
+    result: Result<T, rusqlite::Error>,
+    what: &'static str,
+    path: &Path,
+) -> Result<Option<T>, StoreError> {
+    match result {
+        Err(error) if error.sqlite_error_code() == Some(ErrorCode::OperationInterrupted) => {
+            Ok(None)
+        }
+        result => result.map(Some).context(StateStorageSnafu { what, path }),
+    }
+}
+
+fn move_if_mostly_empty(
+    state: &mut SqliteState,
+    current: &StateFile,
+) -> Result<Option<MovedState>, StoreError> {
+    let path = &current.path;
+    let Some((used, free)) = unless_interrupted(state.page_bytes(), "counting pages", path)? else {
+        return Ok(None);
+    };
+    if free <= STATE_WASTE_BYTES_MAX.max(used) || !files::has_capacity(path, used) {
+        return Ok(None);
+    }
+    let file = current.next();
+    let new = files::with_suffix(&file.path, ".new");
+    files::remove_database(&new)?;
+    if let Err(error) = copy(state, &new) {
+        tracing::info!("{} keeps its size for now: {}", path.display(), chain(&error));
+        files::remove_database(&new)?;
+        return Ok(None);
+    }
+    files::publish(&new, &file.path)?;
+    let opened = state.go_over_to(&file.path).map_err(StateFileError::into_sqlite);
+    let state = opened.context(StateStorageSnafu { what: "opening", path: &file.path })?;
+    Ok(Some(MovedState { state, file }))
+}
+
+fn copy(state: &SqliteState, new: &Path) -> Result<(), StoreError> {
+    let copied = files::with_background_sync(new, || state.copy_to(new))?;
+    copied.context(StateStorageSnafu { what: "copying the state to", path: new })?;
+    files::sync(new)
+}

@@ -1,0 +1,203 @@
+//! Checks historical reads and copies up to a watermark against a model with full history.
+//!
+//! Each commit writes a unique value. Clients record their responses, and the final change log must
+//! agree with all of them. Readers use timestamps near the current time, when changes may still be
+//! in flight.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use aspen_client::{
+    At, ChangeSet, Client, Expectation, Key, KeyRange, Read, RequestError, ScanOptions, Timestamp,
+    Transact, Value, Watch, WatchFrom, WatchOptions, WriteError, WriteOp,
+};
+use madsim::time::timeout;
+
+use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+
+type State = BTreeMap<Key, Value>;
+
+/// Everything that the clients observed.
+#[derive(Default)]
+struct Notes {
+    /// The values that were acknowledged, with their commit times.
+    commits: Vec<(Value, Timestamp)>,
+    /// A value that a client had written or seen, and the time of the client's next commit.
+    causes: Vec<(Value, Timestamp)>,
+    /// The keys at a timestamp, and how they were observed.
+    states: Vec<(Timestamp, State, &'static str)>,
+}
+
+#[derive(Clone, Default)]
+struct SharedNotes(Arc<Mutex<Notes>>);
+
+impl SharedNotes {
+    fn lock(&self) -> MutexGuard<'_, Notes> {
+        self.0.lock().expect("no client panicked")
+    }
+}
+
+pub fn start(site: &Site<'_>) -> RunningWorkload {
+    let notes = SharedNotes::default();
+    let start = |number| {
+        let notes = notes.clone();
+        site.client(move |worker| async move {
+            match number {
+                0 => follow(worker, notes).await,
+                1 => read(worker, notes).await,
+                _ => write(worker, notes).await,
+            }
+        })
+    };
+    let clients = (0..5).map(start).collect();
+    let check = |client: Client| -> aspen_net::BoxFuture<()> {
+        Box::pin(async move {
+            let sets = insist(|| everything(&client)).await;
+            for set in sets.iter().step_by(50) {
+                insist(|| scan(&client, set.time, &notes)).await;
+            }
+            notes.lock().check(&sets);
+        })
+    };
+    RunningWorkload { clients, check: Box::new(check) }
+}
+
+fn range() -> KeyRange {
+    KeyRange::prefix("moment/")
+}
+
+fn any_key() -> Key {
+    Key::new(format!("moment/{}", rand::random_range(0..8))).expect("the key is short")
+}
+
+async fn write(worker: Worker, notes: SharedNotes) {
+    let mut seen = vec![];
+    while worker.continues().await {
+        let value = Value::new(rand::random::<u64>().to_string()).expect("the value is short");
+        let (key, kind) = (any_key(), rand::random_range(0..3));
+        let set = |key| WriteOp::set(key, value.clone());
+        let mut transaction =
+            Transact::writes([key.clone()].into_iter().chain((kind == 0).then(any_key)).map(set));
+        transaction.reads.extend((kind == 1).then(|| Read::key(key, Expectation::Absent)));
+        transaction.return_values = true;
+        match worker.client.write(transaction).await {
+            Ok(commit) => {
+                let mut notes = notes.lock();
+                notes.causes.extend(seen.drain(..).map(|seen| (seen, commit.time)));
+                notes.commits.push((value.clone(), commit.time));
+                seen.push(value);
+            }
+            Err(WriteError::Conflict { conflicts, .. }) => {
+                seen.extend(conflicts.into_iter().filter_map(|it| Some(it.record?.value)));
+            }
+            // The change log reveals whether the write was applied.
+            Err(_) => {}
+        }
+    }
+}
+
+async fn read(worker: Worker, notes: SharedNotes) {
+    while worker.continues().await {
+        let Some(latest) = notes.lock().commits.last().map(|(_, time)| *time) else { continue };
+        let time = match rand::random_range(0..4) {
+            0 => latest.before(rand::random_range(0..5_000)),
+            1 => latest.after(rand::random_range(0..300)),
+            _ => latest,
+        };
+        // Faults may cause the scan to fail.
+        let _ = scan(&worker.client, time, &notes).await;
+    }
+}
+
+async fn scan(client: &Client, time: Timestamp, notes: &SharedNotes) -> Result<(), RequestError> {
+    let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
+    let items = client.scan(range(), options).await?;
+    let state = items.into_iter().map(|item| (item.key, item.record.value)).collect();
+    notes.lock().states.push((time, state, "a scan"));
+    Ok(())
+}
+
+async fn follow(worker: Worker, notes: SharedNotes) {
+    let (mut sets, mut from) = (vec![], WatchFrom::Start);
+    while worker.continues().await {
+        let Ok(mut watch) = open(&worker.client, from.clone()).await else { continue };
+        let reported =
+            timeout(Duration::from_secs(3), catch_up(&worker.client, &mut watch, &mut sets));
+        if let Ok(Ok(time)) = reported.await {
+            notes.lock().states.push((time, state_at(&sets, time), "a watch"));
+        }
+        from = WatchFrom::Token(watch.token());
+    }
+}
+
+async fn open(client: &Client, from: WatchFrom) -> Result<Watch, RequestError> {
+    client.watch(range(), WatchOptions { from, ..WatchOptions::default() }).await
+}
+
+/// Adds the changes up to a new watermark to `sets` and returns its timestamp.
+async fn catch_up(
+    client: &Client,
+    watch: &mut Watch,
+    sets: &mut Vec<ChangeSet>,
+) -> Result<Timestamp, RequestError> {
+    let mark = client.mark(range()).await?;
+    while let Some(set) = watch.next_until(&mark).await? {
+        sets.push(set);
+    }
+    Ok(mark.time)
+}
+
+async fn everything(client: &Client) -> Result<Vec<ChangeSet>, RequestError> {
+    let mut sets = vec![];
+    catch_up(client, &mut open(client, WatchFrom::Start).await?, &mut sets).await?;
+    Ok(sets)
+}
+
+fn writes(sets: &[ChangeSet]) -> impl Iterator<Item = (Timestamp, &Key, &Value)> {
+    sets.iter().flat_map(|set| {
+        set.changes.iter().map(|change| {
+            let value = change.after.as_ref().and_then(|after| after.value.as_ref());
+            (set.time, &change.key, value.expect("every change has a new value"))
+        })
+    })
+}
+
+fn state_at(sets: &[ChangeSet], moment: Timestamp) -> State {
+    let earlier = writes(sets).filter(|(time, ..)| *time <= moment);
+    earlier.map(|(_, key, value)| (key.clone(), value.clone())).collect()
+}
+
+impl Notes {
+    fn check(&self, sets: &[ChangeSet]) {
+        let (mut of_value, mut of_key) = (BTreeMap::new(), BTreeMap::new());
+        for (time, key, value) in writes(sets) {
+            let first = *of_value.entry(value.as_bytes()).or_insert(time);
+            assert_eq!(first, time, "point in time: a transaction has two times");
+            assert!(
+                of_key.insert(key, time) <= Some(time),
+                "point in time: the times of {key} fall"
+            );
+        }
+        for (value, time) in &self.commits {
+            assert_eq!(
+                of_value.get(value.as_bytes()),
+                Some(time),
+                "point in time: a commit is not as it was acknowledged"
+            );
+        }
+        for (seen, time) in &self.causes {
+            assert!(
+                of_value[seen.as_bytes()] <= *time,
+                "point in time: a commit is earlier than a value that its client had seen"
+            );
+        }
+        for (time, state, source) in &self.states {
+            assert_eq!(
+                *state,
+                state_at(sets, *time),
+                "point in time: {source} differs from the model at {time:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Fuzzes batches: each decodes to the announced number of entries or a typed error.
+
+use aspen_core::codec::encode;
+use aspen_core::protocol::{Entry, entry_count, pack, unpack};
+use aspen_tests::fuzz::{allocated, mutated};
+use proptest::prelude::*;
+
+use crate::codec::{ASKED_BYTES_MAX, entries};
+
+fn valid() -> Vec<Vec<u8>> {
+    let batched =
+        |entries: &[Entry]| pack(&entries.iter().map(encode).collect::<Vec<_>>()).to_vec();
+    entries().windows(3).map(batched).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(20_000))]
+
+    #[test]
+    fn fuzz_mutated_batches(bytes in mutated(valid())) {
+        let (asked, unpacked) = allocated(|| unpack(&bytes));
+        prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
+        prop_assert!(unpacked.ok().is_none_or(|entries| entries.len() == entry_count(&bytes)));
+    }
+}

@@ -1,0 +1,29 @@
+//! Automated style checks: headers, lengths, vocabulary, crate dependencies and module layering.
+//!
+//! Each rule is tested on small sources that violate it. Crates are discovered from the directory
+//! tree, so new crates are checked automatically and none is exempt.
+//!
+//! Out of scope: anything that clippy checks (see the root `Cargo.toml`). Start reading at
+//! `layers.rs`.
+
+#![cfg(not(madsim))]
+
+mod sources;
+
+mod doc_comments;
+mod edges;
+mod headers;
+mod lengths;
+mod links;
+mod pictures;
+mod weight;
+mod vocabulary;
+mod words;
+
+mod syntax;
+
+mod imports;
+mod modules;
+
+mod cycles;
+mod layers;

@@ -1,0 +1,37 @@
+//! The weight of the client: the crates that an application compiles because it links
+//! `aspen-client`.
+//!
+//! Enforces the bound stated in `docs/client.md`. Most of the crates come from iroh, whose relays
+//! and name services cannot be disabled. Out of scope: build scripts and tests.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+
+use crate::sources::root;
+
+/// The bound. A new dependency of `core`, `net` or `client` that exceeds it needs a reason.
+const CRATES_MAX: usize = 238;
+
+/// Returns name and version of each crate that the client needs on this machine, its own included.
+fn crates_of_the_client() -> BTreeSet<String> {
+    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
+    let args = "tree --offline --locked --package aspen-client --edges normal --prefix none";
+    let tree = Command::new(cargo).args(args.split(' ')).current_dir(root()).output().unwrap();
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let text = String::from_utf8(tree.stdout).unwrap();
+    let name = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
+    text.lines().map(name).collect()
+}
+
+#[test]
+fn client_brings_no_more_crates_than_the_docs_state() {
+    let crates = crates_of_the_client();
+    let simulator = crates.iter().find(|name| name.starts_with("madsim"));
+    assert_eq!(simulator, None, "the simulator is for `--cfg madsim` alone");
+    // A limit far above the actual count would hide new crates.
+    let allowed = CRATES_MAX - 3..=CRATES_MAX;
+    assert!(allowed.contains(&crates.len()), "{} crates, {allowed:?} are allowed", crates.len());
+    let page = fs::read_to_string(root().join("docs/client.md")).unwrap();
+    assert!(page.contains(&format!("compiles {CRATES_MAX} crates at most")), "docs/client.md");
+}

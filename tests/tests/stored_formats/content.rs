@@ -1,0 +1,199 @@
+//! The content of the golden directories: at least one of everything that a state and a log can
+//! hold.
+//!
+//! ```text
+//! {..}small/N {..}large/N {..}gone/N   inline records, out-of-line records, tombstones
+//! {..}leased/N {..}fading              with a one-day lease; with a TTL of nine years
+//! one key on tag {0}                   written by a session whose outcomes are retained
+//! bank                                 an alias (two components, a canary); accounts; a schedule
+//! one upload                           multipart, with only the first part stored
+//! {..}tail/N                           written last: in the log, but not in the state file
+//! {..}across/N                         pairs with equal values, each written by one transaction
+//! ```
+//!
+//! Each shard has a key tag, `{..}`. The generator's clock starts at [`BASE`], so the test controls
+//! when deadlines pass.
+
+use std::time::Duration;
+
+use aspen_client::{FirstRun, ScheduledCall, Timestamp, Transact, Val, WriteOp, after};
+use aspen_core::ids::{ComponentHash, ShardId};
+use aspen_core::key::{Key, Value};
+use aspen_core::placement::ShardRouter;
+use aspen_core::protocol::{Command, Outcome, UploadPart};
+use aspen_tests::lone_node::{SESSION, Store, until};
+use bytes::Bytes;
+
+/// Shards of the store.
+pub const SHARDS: u16 = 2;
+
+/// The generator's start time on its node's clock: January 1, 2026.
+pub const BASE: u64 = 1_767_225_600_000;
+
+/// The clock for a read-only run: entry time does not advance, and nothing is due.
+pub const BEFORE: u64 = BASE - DAY;
+
+/// A minute, and a day, in milliseconds.
+pub const MINUTE: u64 = 60_000;
+pub const DAY: u64 = 24 * 60 * MINUTE;
+
+/// The first run of the schedule, after [`BASE`].
+pub const SCHEDULE_AFTER: u64 = 10 * MINUTE;
+
+/// Requests of that session whose outcomes are kept; the one after them sends the first part.
+pub const DELIVERED: u64 = 3;
+
+/// Where the first part of the upload ends.
+const PART_BYTES: usize = 6_000;
+
+/// Number of key pairs written by cross-shard transactions.
+pub const PAIRS: usize = 4;
+
+/// A key tag for each shard, in order.
+pub fn tags() -> Vec<String> {
+    let router = ShardRouter::new(SHARDS).unwrap();
+    let tag = |shard: ShardId| {
+        let mut tags = (0..).map(|n| format!("{{{n}}}"));
+        tags.find(|tag| router.shard(tag.as_bytes()) == shard).unwrap()
+    };
+    router.all().map(tag).collect()
+}
+
+/// The bank component, with a different hash for each `version`.
+pub fn bank(version: u8) -> Bytes {
+    let mut bytes = include_bytes!("../../../host/functions/tests/golden/bank.wasm").to_vec();
+    // A custom section: its size, then the length of its name, the name, and the content.
+    bytes.extend([0, 3, 1, b'v', version]);
+    bytes.into()
+}
+
+/// The text of an account's name, and an amount, as arguments.
+pub fn account(tag: &str, name: &str) -> Val {
+    Val::String(format!("{tag}{name}"))
+}
+
+/// Returns the session's write for `sequence`, which is deterministic.
+pub fn reported(sequence: u64) -> Command {
+    let key = Key::try_from(format!("{}told", tags()[0]).as_str()).unwrap();
+    let value = Value::try_from(format!("request {sequence}").as_str()).unwrap();
+    Command::Transact(Transact::writes([WriteOp::set(key, value)]))
+}
+
+/// The first part of the upload, which is already stored, or the second.
+pub fn part(is_first: bool) -> Command {
+    let whole = bank(3);
+    let (start, end) = if is_first { (0, PART_BYTES) } else { (PART_BYTES, whole.len()) };
+    Command::UploadPart(UploadPart {
+        component: ComponentHash::of(&whole),
+        total: whole.len() as u64,
+        offset: start as u64,
+        bytes: whole.slice(start..end),
+    })
+}
+
+/// One value for both keys of a pair, one of which lives on each shard.
+pub fn pair(pair: usize, value: u64) -> Transact {
+    let key = |tag: &String| Key::try_from(format!("{tag}across/{pair}").as_str()).unwrap();
+    let value = Value::try_from(value.to_string().as_str()).unwrap();
+    Transact::writes(tags().iter().map(|tag| WriteOp::set(key(tag), value.clone())))
+}
+
+/// Fills an empty store whose clock is at [`BASE`]. Afterward, every shard has a snapshot.
+pub async fn fill(store: &Store) {
+    let opened = store.propose(None, Command::OpenSession).await;
+    assert_eq!(opened, Outcome::SessionOpened { session: SESSION });
+    for sequence in 1..=DELIVERED {
+        let outcome = store.request(sequence, reported(sequence)).await;
+        assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
+    }
+    let stored = store.request(DELIVERED + 1, part(true)).await;
+    assert_eq!(stored, Outcome::PartStored { bytes: PART_BYTES as u64 });
+    for tag in tags() {
+        records(store, &tag).await;
+    }
+    components(store).await;
+    let has_snapshot =
+        |shard: &ShardId| store.node.shard_status(*shard).unwrap().snapshot.get() > 0;
+    until("snapshots", async || store.shards().iter().all(has_snapshot)).await;
+}
+
+async fn records(store: &Store, tag: &str) {
+    let client = &store.client;
+    for n in 0..8 {
+        client.put(format!("{tag}small/{n}"), format!("value {n}")).await.unwrap();
+        client.put(format!("{tag}gone/{n}"), "soon").await.unwrap();
+    }
+    for version in 2..=4 {
+        let written = client.put(format!("{tag}small/0"), format!("version {version}")).await;
+        assert_eq!(written.unwrap().version.get(), version);
+    }
+    // Sizes near the limit for storing a record inline, and far above it.
+    for bytes in [850, 900, 950, 9_000] {
+        client.put(format!("{tag}large/{bytes}"), "x".repeat(bytes)).await.unwrap();
+    }
+    for n in 0..8 {
+        client.delete(format!("{tag}gone/{n}")).await.unwrap();
+    }
+    client.put(format!("{tag}gone/7"), "again").await.unwrap();
+    client.put(format!("{tag}empty"), "").await.unwrap();
+    let lease = client.grant_lease(tag, Duration::from_millis(DAY)).await.unwrap();
+    for n in 0..2 {
+        client.put_expiring(format!("{tag}leased/{n}"), "alive", lease.into()).await.unwrap();
+    }
+    let years = after(Duration::from_millis(9 * 365 * DAY));
+    client.put_expiring(format!("{tag}fading"), "slowly", years).await.unwrap();
+}
+
+async fn components(store: &Store) {
+    let client = &store.client;
+    let first = client.upload("bank", bank(1)).await.unwrap();
+    client.upload("bank", bank(2)).await.unwrap();
+    client.canary("bank", Some((first, 30))).await.unwrap();
+    let every = Some(Duration::from_millis(7 * DAY));
+    let at = FirstRun::At(Timestamp::new(BASE + SCHEDULE_AFTER));
+    for tag in tags() {
+        for (name, cents) in [("ada", 100u64), ("ben", 0)] {
+            client.call("bank", "open", &tag, &[account(&tag, name), cents.into()]).await.unwrap();
+        }
+        transfer(store, &tag, 30).await;
+        let args = [account(&tag, "ada"), account(&tag, "ben"), 1u64.into()];
+        let call = ScheduledCall::new("bank", "transfer", &tag, &args).unwrap();
+        client.schedule("daily", call, at, every).await.unwrap();
+    }
+}
+
+/// Moves cents from ada to ben.
+pub async fn transfer(store: &Store, tag: &str, cents: u64) {
+    let args = [account(tag, "ada"), account(tag, "ben"), cents.into()];
+    store.client.call("bank", "transfer", tag, &args).await.unwrap();
+}
+
+/// Writes more data, which remains only in the log and in memory.
+pub async fn write_tail(store: &Store) {
+    let client = &store.client;
+    for tag in tags() {
+        for n in 0..4 {
+            client.put(format!("{tag}tail/{n}"), format!("value {n}")).await.unwrap();
+        }
+        client.put(format!("{tag}tail/large"), "y".repeat(3_000)).await.unwrap();
+        client.put(format!("{tag}small/1"), "changed").await.unwrap();
+        client.delete(format!("{tag}small/2")).await.unwrap();
+        transfer(store, &tag, 5).await;
+    }
+    for n in 0..PAIRS {
+        client.write(pair(n, 1)).await.unwrap();
+    }
+}
+
+/// Writes concurrently until some writes share a batch.
+pub async fn write_batch(store: &Store) {
+    let (last, tag) =
+        (|| store.node.shard_status(store.shards()[0]).unwrap().last.get(), &tags()[0]);
+    until("a pack", async || {
+        let before = last();
+        let puts = (0..8).map(|n| store.client.put(format!("{tag}packed/{n}"), "together"));
+        futures::future::try_join_all(puts).await.unwrap();
+        last() < before + 8
+    })
+    .await;
+}

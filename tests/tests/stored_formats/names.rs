@@ -1,0 +1,84 @@
+//! Pins the field and variant order of every stored or transmitted `aspen-core` type.
+//!
+//! `tests/golden/names-N.txt` holds the names for each format set. Append new variants to the end
+//! of an enum. Any other change is a new format: see [`crate::FORMATS`].
+
+use aspen_core::access::{
+    AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Policy, PreviousKey, Principal,
+    PrincipalPolicy, Signature, Tenant,
+};
+use aspen_core::change::{Cause, Change, ChangeSet, Image};
+use aspen_core::function::{
+    Call, CallEnd, CallEndKind, CallNote, CallScope, Field, FunctionSignature, FunctionStatistics,
+    GuestFault, Histogram, Manifest, Type,
+};
+use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
+use aspen_core::key::KeyRange;
+use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas};
+use aspen_core::protocol::{
+    At, BudgetUsage, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, Command,
+    ComponentInfo, ComponentPart, Consistency, DiskUse, DryRun, Entry, ErrorReply, Item, LeaseInfo,
+    LeasePage, NodeActivity, NodeMetrics, NodeStatus, Outcome, Page, Query, QueryReply,
+    ReplayedCall, ReplicaStatus, Request, Response, RestoredPart, ScanRequest, ScanToken, Upload,
+    UploadPart, ViewInfo, WatchToken,
+};
+use aspen_core::refusal::{QuotaUnit, Refusal, Resource};
+use aspen_core::state::{
+    Amount, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun,
+    LeaseImage, NewSchedule, Quota, QuotaLimit, Retention, Schedule, ScheduledRun, SessionImage,
+    StateHash, UploadParts, Verification,
+};
+use aspen_core::transaction::{
+    Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
+    Relation, Transact, WriteOp,
+};
+use aspen_core::two_phase::{
+    Branch, CommitReply, Decide, Decision, Finish, FunctionRun, PendingPrepare, Prepare, Vote,
+};
+use aspen_core::view::{Alias, AliasTarget, Canary, Record};
+use aspen_tests::serialized::names;
+
+/// A line for each type: its name, and the names in it.
+fn lines() -> String {
+    macro_rules! lines {
+        ($($ty:ident)*) => {
+            [$(format!("{}: {}\n", stringify!($ty), names::<$ty>().join(" "))),*].concat()
+        };
+    }
+    lines! {
+        ComponentRef RequestId TxnId KeyRange PlacedNode Placement PlacementChange Replicas
+        Refusal Alias AliasTarget Canary Record Actual Compare ConflictError Expectation
+        Expiry Operation OperationResult Read Relation Transact WriteOp Call CallEnd
+        CallEndKind CallNote Field FunctionSignature FunctionStatistics GuestFault Histogram
+        Manifest Type Branch CommitReply Decide Decision Finish FunctionRun PendingPrepare
+        Prepare Vote FirstRun Header LastRun LeaseImage NewSchedule Schedule SessionImage
+        StateHash UploadParts Verification ClusterInfo Command ComponentInfo Consistency
+        DryRun Entry ErrorReply Item LeaseInfo NodeStatus Outcome Page Query QueryReply
+        ReplicaStatus Request Response ScanRequest ScanToken Upload UploadPart ViewInfo
+        DiskUse Cause Change ChangeSet Image ChangesFrom ChangesPage ChangesRequest
+        WatchToken ChangeLog ChangeLogStatus Retention CallScope At
+        RestoredPart LeasePage ComponentPart ReplayedCall AccessList Principal AccessEvent
+        AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
+        AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
+        CatalogChange CatalogItem Policy Tenant PreviousKey Resource ScheduledRun PrincipalPolicy
+    }
+}
+
+#[test]
+fn golden_names_keep_their_order() {
+    let path = crate::golden().join(format!("names-{}.txt", crate::FORMATS));
+    if std::env::var_os("UPDATE_DIRECTORIES").is_some() {
+        std::fs::write(&path, lines()).unwrap();
+    }
+    let (golden, lines) = (std::fs::read_to_string(path).unwrap(), lines());
+    for (golden, now) in golden.lines().zip(lines.lines()) {
+        assert_eq!(golden, now);
+    }
+    assert_eq!(golden.lines().count(), lines.lines().count(), "a type came or went");
+}
+
+#[test]
+fn schema_of_data_directories_follows_the_stored_types() {
+    let hash = seahash::hash(lines().as_bytes()) as u32;
+    assert_eq!(aspen_node::SCHEMA, hash, "set SCHEMA to {hash:#x}, then update the golden files");
+}

@@ -1,0 +1,155 @@
+//! Uses a golden directory: the store resumes where the earlier build left off, stops and reopens.
+//!
+//! Checks that leases, sessions, uploads, schedules and functions work both before and after their
+//! deadlines, and that old changes are readable. Out of scope: completeness (`reading.rs`).
+
+use std::path::Path;
+
+use aspen_client::{Cause, ChangeSet, Lease, RequestError, Val};
+use aspen_core::ids::{ComponentHash, Name, ShardId};
+use aspen_core::protocol::{Command, Outcome};
+use aspen_core::refusal::Refusal;
+use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
+
+use crate::content::{
+    BASE, BEFORE, DAY, DELIVERED, PAIRS, SCHEDULE_AFTER, SHARDS, account, bank, part, reported,
+    tags, transfer,
+};
+use crate::maker::Kind;
+use crate::reading;
+
+/// Exercises the directory, closes it, and reopens it twice: as before, and as an application
+/// would.
+pub async fn continues(store: Store, path: &Path, kind: Kind) {
+    let client = &store.client;
+    if kind == Kind::Interrupted {
+        for n in 0..PAIRS {
+            whole_pair(&store, n).await;
+        }
+    }
+    keeps_alive(&store).await;
+    finishes_upload(&store).await;
+    runs_schedule(&store).await;
+    for verified in client.verify().await.unwrap() {
+        assert!(verified.is_equal(), "{verified:?}");
+    }
+    expires(&store).await;
+    store.set_clock(BEFORE);
+    let before = reading::content(&store, true).await;
+    store.close().await;
+    let store = Store::open(path, BEFORE, NO_SNAPSHOTS).await;
+    crate::assert_same("opened again", &before, &reading::content(&store, true).await);
+    store.close().await;
+
+    let store = aspen_node::open_sharded(path, SHARDS).await.unwrap();
+    for tag in tags() {
+        let record = store.client().get(format!("{tag}small/0")).await.unwrap().unwrap();
+        assert_eq!(record.value.as_bytes(), b"version 4");
+        store.client().put(format!("{tag}small/0"), "by this build").await.unwrap();
+    }
+    store.close().await;
+}
+
+/// Reads changes that the earlier build wrote, with their values and causes.
+pub async fn reports_changes(store: &Store, what: &str) {
+    for tag in tags() {
+        let puts = versions(store, &format!("{tag}small/0")).await;
+        let (puts, mut before) = (puts.unwrap(), None);
+        let values = ["value 0", "version 2", "version 3", "version 4"];
+        assert_eq!(puts.len(), values.len(), "{what}: {puts:?}");
+        for (set, value) in puts.iter().zip(values) {
+            let change = &set.changes[0];
+            let after = change.after.as_ref().unwrap();
+            assert_eq!(after.value.as_ref().unwrap().as_bytes(), value.as_bytes(), "{what}");
+            assert_eq!(change.before.as_ref(), before, "{what}");
+            assert!(matches!(set.cause, Cause::Transaction { .. }), "{what}: {set:?}");
+            before = Some(after);
+        }
+        let calls = versions(store, &format!("account/{tag}ada")).await.unwrap();
+        match &calls[0].cause {
+            Cause::Call { function, .. } | Cause::CallWithArguments { function, .. } => {
+                assert_eq!(function, "open", "{what}");
+            }
+            other => panic!("{what}: {other:?}"),
+        }
+    }
+}
+
+async fn versions(store: &Store, key: &str) -> Result<Vec<ChangeSet>, RequestError> {
+    let (mut versions, mut all) = (store.client.versions(key)?, vec![]);
+    while let Some(sets) = versions.next_page().await? {
+        all.extend(sets);
+    }
+    Ok(all)
+}
+
+/// Both keys of a pair have the same value, or neither exists.
+async fn whole_pair(store: &Store, n: usize) {
+    let mut values = vec![];
+    for tag in tags() {
+        let record = store.client.get(format!("{tag}across/{n}")).await.unwrap();
+        values.push(record.map(|record| record.value));
+    }
+    assert!(values.iter().all(|value| *value == values[0]), "pair {n}: {values:?}");
+}
+
+async fn keeps_alive(store: &Store) {
+    for tag in tags() {
+        let record = store.client.get(format!("{tag}leased/0")).await.unwrap().unwrap();
+        let lease = Lease { shard: store.node.router().shard(tag.as_bytes()), id: record.lease };
+        let due = store.client.keep_alive(lease).await.unwrap();
+        assert!((BASE + DAY..BASE + 2 * DAY).contains(&due.get()), "{due}");
+    }
+}
+
+async fn finishes_upload(store: &Store) {
+    let component = ComponentHash::of(&bank(3));
+    let whole = Outcome::PartStored { bytes: bank(3).len() as u64 };
+    assert_eq!(store.request(DELIVERED + 2, part(false)).await, whole);
+    let finish = Command::FinishUpload { name: Name::new("parts").unwrap(), component };
+    assert_eq!(store.request(DELIVERED + 3, finish).await, Outcome::Uploaded { component });
+    store.client.call("parts", "touch", &tags()[0], &[]).await.unwrap();
+}
+
+async fn balance(store: &Store, tag: &str, name: &str) -> u64 {
+    let reply = store.client.call("bank", "balance", tag, &[account(tag, name)]).await.unwrap();
+    match reply.value {
+        Some(Val::U64(cents)) => cents,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The schedule transfers one cent when it is due.
+async fn runs_schedule(store: &Store) {
+    for tag in tags() {
+        transfer(store, &tag, 2).await;
+        assert_eq!(balance(store, &tag, "ada").await + balance(store, &tag, "ben").await, 100);
+    }
+    let mut before = vec![];
+    for tag in tags() {
+        before.push(balance(store, &tag, "ben").await);
+    }
+    store.set_clock(BASE + SCHEDULE_AFTER + 1);
+    until("the schedules run", async || {
+        let all = store.client.schedules().await.unwrap();
+        all.len() == tags().len() && all.iter().all(|(_, schedule)| schedule.runs == 1)
+    })
+    .await;
+    for (tag, before) in tags().iter().zip(before) {
+        assert_eq!(balance(store, tag, "ben").await, before + 1);
+    }
+}
+
+/// After three days, the lease and the session have expired, but a longer TTL has not.
+async fn expires(store: &Store) {
+    store.set_clock(BASE + 3 * DAY);
+    for tag in tags() {
+        let leased = format!("{tag}leased/1");
+        until("the lease ends", async || store.client.get(&leased).await.unwrap().is_none()).await;
+        assert!(store.client.get(format!("{tag}fading")).await.unwrap().is_some());
+    }
+    let unknown = Outcome::Refused(Refusal::SessionUnknown);
+    assert_eq!(store.request(DELIVERED, reported(DELIVERED)).await, unknown);
+    let shard = ShardId::new(0);
+    assert_eq!(store.node.shard_status(shard).unwrap().failed, None);
+}
