@@ -64,10 +64,7 @@ fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
     let (code, reported, _) = run(&dir, &["doctor", "--json", "--backup", path(directory.path())]);
     let reported: serde_json::Value = serde_json::from_str(&reported).unwrap();
     assert_eq!(code, 1);
-    assert!(
-        reported["problems"][0].as_str().unwrap().contains("not a complete backup"),
-        "{reported}"
-    );
+    assert!(reported["problems"][0].as_str().unwrap().contains("no complete backup"), "{reported}");
     node.interrupt();
     // No node responds: the exit code is the same as for any other command.
     assert_eq!(

@@ -92,7 +92,7 @@ fn process_exit_code_reports_the_kind_of_failure() {
         check(&[command, "ehco"], 4, "; did you mean echo?");
     }
     check(&["unschedule", "x"], 4, "schedule x: not found; there are none");
-    check(&["replay", "0", "1", "--data", "nowhere"], 4, "nowhere is no directory of a node");
+    check(&["replay", "0", "1", "--data", "nowhere"], 4, "nowhere is not a directory of a node");
     check(&["node", "--data", "new", "--join", "nowhere"], 4, "cannot read the ticket nowhere");
     panic_is_reported_again(node);
 }

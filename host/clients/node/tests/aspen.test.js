@@ -69,10 +69,10 @@ test('wrong arguments are told, and nothing is sent', async () => {
   await refused(any.put('k', 1), TypeError, 'expected string or Uint8Array, not number');
   await refused(any.put(['k'], 'v'), TypeError);
   await refused(client.put('k', '\ud800'), TypeError, 'surrogate');
-  await refused(client.put('k', 'v', { ttlMs: -1 }), aspen.InvalidRequest, 'no time');
-  await refused(client.put('k', 'v', { ttlMs: NaN }), aspen.InvalidRequest, 'no time');
+  await refused(client.put('k', 'v', { ttlMs: -1 }), aspen.InvalidRequest, 'not a time');
+  await refused(client.put('k', 'v', { ttlMs: NaN }), aspen.InvalidRequest, 'not a time');
   await refused(client.put('k', 'v', { ttlMs: 1000, lease: '0:1' }), aspen.InvalidRequest, 'not both');
-  await refused(client.keepAlive('seven'), aspen.InvalidRequest, 'no lease');
+  await refused(client.keepAlive('seven'), aspen.InvalidRequest, 'not a lease');
   await refused(client.scan('', { limit: -1 }).next(), RangeError);
   assert.equal(await client.get('k'), undefined);
 });
