@@ -123,7 +123,7 @@ monitoring-tools:
 	|| echo "no promtool, node_exporter, systemd-analyze or tmux: what they read is not tested"
 
 # Functions are built for wasm32-unknown-unknown. Where rustup cannot add that target, Debian's
-# packages can build it from source (see host/aspen/src/build.rs).
+# packages can build it from source (see host/toolchain/src/build.rs).
 guest-toolchain:
 	@rustup target list --installed 2>/dev/null | grep -q wasm32-unknown-unknown \
 	|| dpkg -s rustc-web rust-web-src cargo-web lld-22 >/dev/null 2>&1 \

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use aspen_client::{Client, Key, QuotaLimit, ShardId, Transact, Value, WriteOp};
 use aspen_core::access::Grant;
-use aspen_core::authorize::authorize;
-use aspen_core::protocol::{Command, Request};
+use aspen_core::entry::Command;
+use aspen_protocol::Request;
+use aspen_protocol::authorize::authorize;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;

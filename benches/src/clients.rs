@@ -29,9 +29,9 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nclients in other languages, {IN_FLIGHT} in flight of one process ({THREE_NODES})");
     let (directory, packages) = (tempfile::tempdir_in("target")?, tempfile::tempdir_in("target")?);
     let built = dev::aspen()?.with_file_name("");
-    let mut put_together = Command::new("sh");
-    put_together.arg("host/clients/put-together.sh").arg(built).arg(packages.path());
-    if !put_together.status()?.success() {
+    let mut assemble = Command::new("sh");
+    assemble.arg("host/bindings/assemble.sh").arg(built).arg(packages.path());
+    if !assemble.status()?.success() {
         return Err("the packages are not built: `cargo build --workspace --lib`".into());
     }
     // Node.js resolves packages relative to the script.

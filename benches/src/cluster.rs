@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use aspen::dev::DevCluster;
 use aspen_client::{Client, ShardId};
 use aspen_node::Timing;
+use aspen_server::dev::DevCluster;
 use tokio::runtime::Runtime;
 use tokio_real as tokio;
 

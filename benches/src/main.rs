@@ -184,7 +184,7 @@ fn run(options: &Options) -> Result<(), Failure> {
         return Ok(());
     }
     let build = |example: &str| {
-        let built = aspen::build::build(example.as_ref(), &Default::default());
+        let built = aspen_toolchain::build::build(example.as_ref(), &Default::default());
         built.map(|built| built.component)
     };
     let bank = build("examples/bank")?;

@@ -75,7 +75,7 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
         // Move the leader's replica, which is the most expensive case.
         let leader = client.leader(SHARD).await?;
         client.move_replica(SHARD, leader, NodeId::new(4)).await?;
-        let is_there = |info: &aspen_core::protocol::ClusterInfo| {
+        let is_there = |info: &aspen_protocol::ClusterInfo| {
             info.placement.replicas(SHARD).is_some_and(Replicas::is_settled)
         };
         client.settle(is_there).await?;

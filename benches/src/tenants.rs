@@ -12,11 +12,12 @@ use aspen_client::{
     WriteOp,
 };
 use aspen_core::codec::{decode, encode};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Call;
 use aspen_core::ids::{RequestId, SessionId, Timestamp};
-use aspen_core::protocol::{Command, Outcome, Request, Response, Timed};
 use aspen_core::val::encode_vals;
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Purpose, Transport};
+use aspen_protocol::{Request, Response, Timed};
 use tokio_real::task::JoinSet;
 
 use crate::cluster::Cluster;

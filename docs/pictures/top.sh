@@ -1,6 +1,6 @@
 #!/bin/sh
 # Draws top.svg: `aspen top` on a cluster for development that is at work. Needs tmux, and a Python (PYTHON) with rich and the
-# package in host/clients/python. Usage: docs/pictures/top.sh ASPEN, the program.
+# package in host/bindings/python. Usage: docs/pictures/top.sh ASPEN, the program.
 set -eu
 
 aspen=$(realpath "$1")

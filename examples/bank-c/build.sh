@@ -3,7 +3,7 @@
 # directory's .clang is a link to, and its linker wasm-ld. --install installs both with apt where they are missing.
 # `aspen` is on the search path, or its path is in ASPEN.
 #
-# The stack and the memory are those of a guest in Rust (host/aspen/src/build.rs).
+# The stack and the memory are those of a guest in Rust (host/toolchain/src/build.rs).
 set -eu
 
 directory=$(cd "$(dirname "$0")" && pwd)

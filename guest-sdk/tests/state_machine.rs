@@ -16,11 +16,11 @@ use std::panic::catch_unwind;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::{Caller, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::{ShardRouter, tag};
-use aspen_core::protocol::{Command, Entry, Outcome};
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::View;

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use aspen::dev::DevCluster;
-use aspen::server::{BoundServer, Server, ServerError};
 use aspen_client::{Client, Digest, Options};
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::protocol::{Request, Response, Timed};
 use aspen_node::Timing;
+use aspen_protocol::{Request, Response, Timed};
+use aspen_server::dev::DevCluster;
+use aspen_server::server::{BoundServer, Server, ServerError};
 use bytes::Bytes;
 use tempfile::TempDir;
 

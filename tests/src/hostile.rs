@@ -10,16 +10,18 @@ use std::collections::BTreeMap;
 
 use aspen_core::access::{AccessChange, AuditKind, Signature};
 use aspen_core::codec::decode;
+use aspen_core::entry::*;
 use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::*;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::*;
 use aspen_core::state::{FirstRun, NewSchedule, QuotaLimit, Retention};
 use aspen_core::transaction::{
     Expectation, Expiry, Operation, OperationResult, Read, Transact, WriteOp,
 };
 use aspen_core::val::{Val, encode_vals};
+use aspen_core::view::At;
+use aspen_protocol::*;
 
 use crate::history::Choices;
 

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant, SystemTime};
 
 use aspen_client::{Client, Secret};
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, SessionId, ShardId};
-use aspen_core::protocol::{Command, Outcome, Request, Response};
 use aspen_functions::Options;
 use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, PeerId, Purpose, Transport};
 use aspen_node::{
     Clock, Directory, NodeConfig, NodeHandler, ShardedRaftNode, Timing, WasmFunctions,
 };
+use aspen_protocol::{Request, Response};
 use aspen_store::Log;
 use bytes::Bytes;
 

@@ -4,10 +4,10 @@
 
 use std::path::{Path, PathBuf};
 
-use aspen::client_gen::{Language, Options, from_manifest, from_path};
 use aspen_core::function::{Field, FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
 use aspen_tests::guests::component;
+use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 
 fn wit(example: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(example).join("wit")
@@ -50,8 +50,8 @@ fn client_gen_writes_what_programs_in_other_languages_use() {
         let checked_in = std::fs::read_to_string(path).unwrap_or_default();
         assert!(written == checked_in, "{file} should be:\n{written}");
     };
-    check(Language::Typescript, "echo", "host/clients/node/tests/echo.ts");
-    check(Language::Python, "echo", "host/clients/python/tests/echo.py");
+    check(Language::Typescript, "echo", "host/bindings/nodejs/tests/echo.ts");
+    check(Language::Python, "echo", "host/bindings/python/tests/echo.py");
     check(Language::Typescript, "inventory", "examples/shop/inventory.ts");
     check(Language::Python, "inventory", "examples/shop/inventory.py");
 }

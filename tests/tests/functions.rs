@@ -7,11 +7,11 @@ use std::thread;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, CallInput, Functions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::state::Model;
 use aspen_core::val::{Val, decode_vals, encode_vals};
 use aspen_core::view::View;

@@ -57,7 +57,8 @@ async fn run(options: Options) -> Result<(), Failure> {
     let purchases = purchases::read(&input)?;
     println!("input     {} purchases of {}", purchases.len(), input.display());
 
-    let built = aspen::build::build(&function, &aspen::build::BuildOptions::default())?;
+    let built =
+        aspen_toolchain::build::build(&function, &aspen_toolchain::build::BuildOptions::default())?;
     println!("function  {} bytes, built from {}", built.component.len(), function.display());
 
     let directory = tempfile::tempdir()?;

@@ -3,8 +3,10 @@
 //! Guarantees an exit code for every client error. Out of scope: printing (`main.rs`).
 
 use aspen_client::{CallError, ConnectError, RequestError, WriteError};
-use aspen_core::protocol::ErrorReply;
 use aspen_core::refusal::Refusal;
+use aspen_protocol::ErrorReply;
+use aspen_toolchain::client_gen::error::ClientGenError;
+use aspen_toolchain::scaffold::ScaffoldError;
 
 /// A command's failure, by its exit code.
 #[derive(Debug)]
@@ -147,6 +149,22 @@ impl From<CallError> for Failure {
             CallError::CallRefusal { refusal } => refused(&refusal, message),
             CallError::Aborted { .. } => Failure::Returned { message },
             CallError::Faulted { .. } => Failure::Faulted { message },
+        }
+    }
+}
+
+impl From<ClientGenError> for Failure {
+    fn from(error: ClientGenError) -> Self {
+        Failure::Usage { message: error.to_string() }
+    }
+}
+
+impl From<ScaffoldError> for Failure {
+    fn from(error: ScaffoldError) -> Self {
+        let message = error.to_string();
+        match error {
+            ScaffoldError::InvalidName { .. } => Failure::Usage { message },
+            _ => Failure::Refused { message },
         }
     }
 }

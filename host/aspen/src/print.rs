@@ -2,14 +2,15 @@
 
 use std::io::Write;
 
-use aspen_client::{Key, LeaseId, Manifest, Record, Timestamp, wave};
-use aspen_core::val::decode_vals;
-use bytes::Bytes;
+use aspen_client::{Key, LeaseId, Manifest, Record, Timestamp};
 use serde_json::{Value as Json, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::failure::Failure;
+
+pub use aspen_client::wave::print_encoded as vals;
+pub use aspen_protocol::exact_time;
 
 /// Prints a line.
 pub fn say(line: &str) -> Result<(), Failure> {
@@ -59,23 +60,6 @@ pub fn time(time: Timestamp) -> String {
     let time_of =
         |seconds| OffsetDateTime::from_unix_timestamp(seconds).ok()?.format(&Rfc3339).ok();
     seconds.and_then(time_of).unwrap_or_else(|| format!("{} ms", time.get()))
-}
-
-/// Like [`time()`], but with milliseconds, so the exact timestamp can be passed to a command.
-pub fn exact_time(at: Timestamp) -> String {
-    let text = time(at);
-    match text.strip_suffix('Z') {
-        Some(seconds) => format!("{seconds}.{:03}Z", at.get() % 1000),
-        None => text,
-    }
-}
-
-/// Returns encoded values as WAVE.
-pub fn vals(bytes: &Bytes) -> String {
-    match decode_vals(bytes) {
-        Ok(vals) => vals.iter().map(wave::print).collect::<Vec<_>>().join(", "),
-        Err(error) => format!("({error})"),
-    }
 }
 
 /// Returns text as a JSON string and binary data as `{"hex": "..."}`.

@@ -3,9 +3,9 @@
 //! Guarantees that `txn_text.rs` can parse the output of [`print()`]. Each result echoes its
 //! operation. Out of scope: JSON (`commands/txn.rs`).
 
+use aspen_core::entry::Outcome;
 use aspen_core::ids::LeaseId;
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::protocol::Outcome;
 use aspen_core::transaction::{
     Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read, Transact,
     WriteOp,

@@ -7,8 +7,8 @@ mod quotas;
 mod retention;
 mod verify;
 
-use aspen_core::protocol::{ClusterInfo, DiskUse, NodeMetrics, NodeStatus, Request, Response};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ClusterInfo, DiskUse, NodeMetrics, NodeStatus, Request, Response};
 use futures::future::join_all;
 use snafu::OptionExt;
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 use aspen_core::function::GuestFault;
 use aspen_core::ids::{Fuel, NameError, Revision, ShardId};
 use aspen_core::key::Key;
-use aspen_core::protocol::{ErrorReply, TokenError};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{BuildError, ConflictError};
 use aspen_core::val::{Val, ValError};
 use aspen_net::{NetError, TicketError};
+use aspen_protocol::{ErrorReply, TokenError};
 use snafu::Snafu;
 
 pub(crate) use aspen_core::error_text::debug_is_text;

@@ -13,9 +13,9 @@
 use std::time::Duration;
 
 use aspen_core::ids::{LeaseId, ShardId, Timestamp};
-use aspen_core::protocol::{LeaseInfo, Request, Response};
 use aspen_core::state::LeaseImage;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact};
+use aspen_protocol::{LeaseInfo, Request, Response};
 use snafu::OptionExt;
 
 use crate::arguments::to_key;

@@ -73,6 +73,7 @@ pub use aspen_core::access::{
 };
 pub use aspen_core::change::{Cause, Change, ChangeSet, Image};
 pub use aspen_core::digest::Digest;
+pub use aspen_core::entry::DryRun;
 pub use aspen_core::function::{
     CallEndKind, CallNote, FunctionStatistics, GuestFault, Histogram, Manifest,
 };
@@ -81,10 +82,6 @@ pub use aspen_core::ids::{
     Revision, ShardId, Timestamp, Version,
 };
 pub use aspen_core::key::{Key, KeyRange, Pattern, Value};
-pub use aspen_core::protocol::{
-    At, ComponentInfo, Consistency, DiskUse, DryRun, Holdings, Item, LeaseInfo, NodeStatus,
-    ScanToken, TokenError, WatchToken,
-};
 pub use aspen_core::refusal::Refusal;
 pub use aspen_core::state::{
     Amount, ChangeLogStatus, FirstRun, LastRun, QuotaLimit, Retention, Schedule, StateHash,
@@ -95,7 +92,12 @@ pub use aspen_core::transaction::{
 };
 pub use aspen_core::val::Val;
 pub use aspen_core::view::{Alias, AliasTarget, Canary, Record};
+pub use aspen_core::view::{At, Item};
 pub use aspen_net::{PeerAddr, PeerId, Secret, Ticket, TicketError};
+pub use aspen_protocol::{
+    ComponentInfo, Consistency, DiskUse, Holdings, LeaseInfo, NodeStatus, ScanToken, TokenError,
+    WatchToken,
+};
 pub use client::{Client, Options};
 pub use cluster::{
     Profiles, QuotaUsage, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,

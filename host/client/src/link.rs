@@ -19,12 +19,11 @@ use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{CodecError, decode, encode};
+use aspen_core::entry::{Outcome, OutcomeKind};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
-use aspen_core::protocol::{
-    ClusterInfo, ErrorReply, Outcome, OutcomeKind, Request, Response, Timed,
-};
 use aspen_net::limits::IDLE_TIMEOUT;
 use aspen_net::{Backoff, NetError, PeerAddr, Purpose, Transport};
+use aspen_protocol::{ClusterInfo, ErrorReply, Request, Response, Timed};
 use bytes::Bytes;
 use snafu::ensure;
 use tokio::time::Instant;

@@ -18,11 +18,13 @@ mod many_shards;
 
 use std::time::Duration;
 
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::Key;
-use aspen_core::protocol::{Consistency, Outcome, Page, Request, Response, ScanRequest};
 use aspen_core::transaction::Read;
+use aspen_core::view::Page;
 use aspen_core::view::Record;
+use aspen_protocol::{Consistency, Request, Response, ScanRequest};
 use snafu::{OptionExt, ensure};
 
 use crate::arguments::to_key;

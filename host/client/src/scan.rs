@@ -45,8 +45,9 @@ use std::collections::BTreeMap;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
-use aspen_core::protocol::{Consistency, Item, ScanToken, WatchToken};
+use aspen_core::view::Item;
 use aspen_core::view::Record;
+use aspen_protocol::{Consistency, ScanToken, WatchToken};
 use snafu::ensure;
 
 use crate::client::Client;

@@ -8,9 +8,9 @@
 use std::future::Future;
 
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::Item;
 use aspen_core::transaction::Transact;
 use aspen_core::val::Val;
+use aspen_core::view::Item;
 use aspen_core::view::Record;
 
 use crate::client::Client;

@@ -20,6 +20,7 @@ use snafu::{ResultExt, ensure};
 
 pub use error::WaveError;
 pub use print::print;
+pub use print::print_encoded;
 
 use crate::wave::error::{CountSnafu, InsideSnafu};
 use crate::wave::read::read;

@@ -6,9 +6,10 @@
 
 mod delete_range;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Revision, ShardId, Timestamp, Version};
-use aspen_core::protocol::{Command, Outcome, Request};
 use aspen_core::transaction::{Expiry, OperationResult, Transact, WriteOp};
+use aspen_protocol::Request;
 use snafu::{OptionExt, ensure};
 
 use crate::arguments::{to_key, to_value};

@@ -11,12 +11,12 @@ mod shard;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, Name, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::limits::{COMPONENT_BYTES_MAX, SESSION_IDLE_MS, TXN_OPS_MAX};
-use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::State;
 use aspen_core::transaction::{Actual, Expectation, WriteOp};

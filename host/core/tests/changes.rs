@@ -12,9 +12,9 @@
 mod shard;
 
 use aspen_core::change::{Cause, ChangeSet};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, ComponentRef, LeaseId, Name, Revision, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{LEASE_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{FirstRun, NewSchedule, Retention, ScheduledRun, State};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;

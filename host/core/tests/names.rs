@@ -9,12 +9,12 @@
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::limits::{ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENTS_MAX};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::view::{Alias, AliasTarget, Canary, Components};

@@ -11,8 +11,8 @@ mod shard;
 
 use std::error::Error;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::ProfileId;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::State;
 use shard::{NEWEST_PROFILE, Shard, set};
 

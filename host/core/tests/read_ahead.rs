@@ -10,10 +10,10 @@
 use aspen_core::cross_shard::{Need, ReadAhead};
 use aspen_core::ids::{ComponentHash, LeaseId, Revision, ShardId, Version};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::protocol::{Item, Page};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Expectation, Read};
 use aspen_core::view::{Components, Record, View};
+use aspen_core::view::{Item, Page};
 use bytes::Bytes;
 
 const HOME: ShardId = ShardId::new(0);

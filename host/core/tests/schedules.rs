@@ -9,12 +9,12 @@
 
 mod shard;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{Call, CallEndKind, GuestFault};
 use aspen_core::ids::{ComponentRef, Name, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{
     NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX,
 };
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{FirstRun, NewSchedule, Schedule, ScheduledRun, State};
 use aspen_core::transaction::{Expectation, Transact};

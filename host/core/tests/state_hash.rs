@@ -9,9 +9,9 @@
 
 mod shard;
 
+use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentRef, Name, Revision, ShardId, Timestamp, TxnId, Version};
-use aspen_core::protocol::Command;
 use aspen_core::state::{FirstRun, Model, NewSchedule, Resident, State, StateHash, hash_state};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;

@@ -9,13 +9,13 @@
 
 mod shard;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{LeaseId, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{
     EXPIRE_KEYS_MAX, KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
     RANGE_READ_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
 };
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{LeaseImage, State};
 use aspen_core::transaction::{

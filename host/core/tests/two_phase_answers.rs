@@ -11,9 +11,9 @@ mod cross_shard;
 
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, CoordinatorReply};
+use aspen_core::entry::{Command, Outcome, Upload};
 use aspen_core::function::CallEnd;
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Name, RequestId, SessionId};
-use aspen_core::protocol::{Command, Outcome, Upload};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Expectation, Read, WriteOp};

@@ -12,7 +12,7 @@
 //! entry records, so replicas cannot diverge. Guarantees a single enforcement point:
 //! [`serve`](crate::requests) checks every client request here, before executing it and again
 //! before sending the response. Out of scope: which permission a request needs
-//! (`aspen_core::authorize`).
+//! (`aspen_protocol::authorize`).
 
 pub mod audit;
 pub mod budgets;

@@ -6,8 +6,8 @@
 use std::ops::Range;
 use std::path::Path;
 
+use aspen_core::entry::decode_batch;
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::unpack;
 use aspen_store::{ReplicaFiles, ShardLog, StoreError, examine};
 use openraft::{EntryPayload, RaftLogReader};
 use snafu::ResultExt;
@@ -100,7 +100,7 @@ async fn read_log(shard: ShardId, log: &mut ShardLog, entries: Range<u64>) -> Re
         }
         for entry in read {
             if let EntryPayload::Normal(proposal) = &entry.payload {
-                let known = unpack(&proposal.0);
+                let known = decode_batch(&proposal.0);
                 known.map_err(|error| {
                     let index = entry.log_id.index;
                     format!(

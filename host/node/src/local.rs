@@ -12,7 +12,7 @@ use aspen_client::{
     CallError, CallReply, Client, Commit, ConnectError, KeyRange, KeyValueStore, Options, Record,
     RequestError, ScanOptions, Transact, Val, WriteError, WriteReply,
 };
-use aspen_core::protocol::Item;
+use aspen_core::view::Item;
 use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
 use bytes::Bytes;
 

@@ -12,13 +12,12 @@ use std::time::Duration;
 use aspen_client::Client;
 use aspen_core::access::AuditKind;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{Caller, NodeId, Owner, ShardId};
 use aspen_core::placement::{Placement, ShardRouter};
-use aspen_core::protocol::{
-    Command, ErrorReply, NodeMetrics, Outcome, ReplicaStatus, RestoredPart,
-};
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
+use aspen_protocol::{ErrorReply, NodeMetrics, ReplicaStatus};
 use aspen_store::{Log, lacks_space};
 use bytes::Bytes;
 use futures::future::{join_all, select};

@@ -9,8 +9,8 @@
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
-use aspen_core::protocol::{ErrorReply, Request};
 use aspen_core::transaction::{Read, WriteOp};
+use aspen_protocol::{ErrorReply, Request};
 use futures::future::try_join_all;
 
 use crate::context::NodeContext;

@@ -11,11 +11,12 @@
 use std::sync::{Arc, Weak};
 
 use aspen_core::codec::{decode, encode};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Version};
 use aspen_core::key::{Key, Value};
-use aspen_core::protocol::{Command, Consistency, ErrorReply, Outcome};
 use aspen_core::transaction::{Expectation, Read, Transact, WriteOp};
 use aspen_core::view::HostError;
+use aspen_protocol::{Consistency, ErrorReply};
 use openraft::async_runtime::WatchReceiver;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
-use aspen_core::protocol::{ErrorReply, PROTOCOL_VERSION};
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ErrorReply, PROTOCOL_VERSION};
 
 use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP};
 use crate::local::NoNetwork;

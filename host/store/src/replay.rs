@@ -11,9 +11,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use aspen_core::apply::{AppliedEntry, apply};
+use aspen_core::entry::Entry;
 use aspen_core::function::Functions;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::Entry;
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::view::View;
 use snafu::ResultExt;

@@ -4,13 +4,13 @@
 
 use std::path::Path;
 
-use aspen::build::{BuildOptions, build};
-use aspen::dev::DevCluster;
-use aspen::language::Language;
 use aspen_client::Client;
 use aspen_node::Timing;
+use aspen_server::dev::DevCluster;
 use aspen_tests::guests::component;
 use aspen_tests::typed::bank::Bank;
+use aspen_toolchain::build::{BuildOptions, build};
+use aspen_toolchain::language::Language;
 
 /// The code blocks, by page. Some bindings exist only for illustration and are unused.
 #[allow(unused, clippy::all, reason = "the code is written for the reader of a page")]
@@ -30,7 +30,7 @@ async fn documents_rust_blocks_run_as_printed() {
     let client = Client::connect(&ticket).await.unwrap();
 
     // The README shows the function that `aspen new counter` writes, and a program that calls it.
-    aspen::scaffold::create("counter", Language::Rust).unwrap();
+    aspen_toolchain::scaffold::create("counter", Language::Rust).unwrap();
     let readme = include_str!("../../../README.md");
     let shown = readme.split("\n```rust\n").nth(1).unwrap().split("\n```").next().unwrap();
     assert!(std::fs::read_to_string("counter/src/lib.rs").unwrap().contains(shown));

@@ -7,9 +7,9 @@
 
 use aspen::txn_text::parse_ms;
 use aspen_core::change::{Cause, Change, Image};
+use aspen_core::entry::Command;
 use aspen_core::ids::Revision;
 use aspen_core::key::escape;
-use aspen_core::protocol::Command;
 use aspen_core::state::{Retention, State};
 
 use crate::script::print::print;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use aspen_client::{Client, Options};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
 use aspen_net::PeerAddr;
 use aspen_node::{Clock, Identity, ShardedRaftNode};
+use aspen_protocol::ReplicaStatus;
 use aspen_store::sim_files;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use aspen_client::Client;
-use aspen_core::protocol::ClusterInfo;
+use aspen_protocol::ClusterInfo;
 use aspen_store::sim_files;
 use madsim::time::sleep;
 

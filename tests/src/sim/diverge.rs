@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aspen_client::Client;
 use aspen_core::ids::LogIndex;
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 use madsim::time::{Instant, sleep, sleep_until, timeout};
 
 use super::cluster::SimCluster;

@@ -17,8 +17,8 @@ use aspen_client::{
 };
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{Caller, ComponentHash, Name, ShardId};
-use aspen_core::protocol::{ErrorReply, Request, Response, Timed};
 use aspen_net::{Purpose, Transport};
+use aspen_protocol::{ErrorReply, Request, Response, Timed};
 use futures::future::join_all;
 use madsim::runtime::Handle;
 use madsim::time::{Instant, sleep, timeout};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aspen_client::{Client, RequestError};
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::ClusterInfo;
+use aspen_protocol::ClusterInfo;
 use madsim::time::{sleep, timeout};
 
 use super::addresses::node_address;

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use aspen::health::Observation;
 use aspen_client::{Client, RequestError};
+use aspen_server::health::Observation;
 use madsim::time::{Instant, sleep};
 
 use super::addresses::node_address;

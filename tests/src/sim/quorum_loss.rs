@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aspen::backup::{self, Files, Keys, Manifest};
+use aspen_backup::{self as backup, Files, Keys, Manifest};
 use aspen_client::{Client, KeyRange, Options, Timestamp, TransactionOutcome};
 use aspen_functions::WasmFunctions;
 use aspen_node::{Recovered, recover};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use aspen_client::{Client, RequestError};
 use aspen_core::ids::ProfileId;
-use aspen_core::protocol::ErrorReply;
 use aspen_functions::injected::NEXT_PROFILE;
+use aspen_protocol::ErrorReply;
 use madsim::time::{sleep, timeout};
 
 use super::cluster::SimCluster;

@@ -7,8 +7,8 @@ use aspen_client::{
     ScanOptions, Secret, Ticket, WatchFrom, WatchOptions, WriteError, after, stale,
 };
 use aspen_core::ids::{Caller, Name, NodeId};
-use aspen_core::protocol::ErrorReply;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 
 fn name(text: &str) -> Name {

@@ -11,11 +11,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use aspen::server::{BoundServer, Server};
 use aspen_client::{Client, Options, Secret, Ticket};
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
-use aspen_core::authorize::authorize;
 use aspen_core::codec::{decode, encode};
+use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, ProfileId, RequestId, Revision,
@@ -23,13 +22,15 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Pattern, Value};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{
-    At, ChangesFrom, ChangesRequest, Command, Consistency, ErrorReply, Query, Request, Response,
-    ScanRequest,
-};
 use aspen_core::transaction::{Transact, WriteOp};
+use aspen_core::view::At;
 use aspen_net::{Handler, IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::{NodeHandler, Timing};
+use aspen_protocol::authorize::authorize;
+use aspen_protocol::{
+    ChangesFrom, ChangesRequest, Consistency, ErrorReply, Query, Request, Response, ScanRequest,
+};
+use aspen_server::server::{BoundServer, Server};
 use aspen_tests::cluster::{from_node, pause, to_node};
 
 const CLUSTER: u128 = 1;

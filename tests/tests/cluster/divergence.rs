@@ -13,9 +13,9 @@ use aspen_client::{Client, Consistency, Ticket, stale};
 use aspen_core::ids::ShardId;
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{ErrorReply, ReplicaStatus, Request, Response};
 use aspen_net::{IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::Timing;
+use aspen_protocol::{ErrorReply, ReplicaStatus, Request, Response};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 
 const TIMING: fn() -> Timing = || Timing {

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use aspen::join;
-use aspen::server::Server;
 use aspen_client::{
     CallError, Client, ConnectError, GuestFault, KeyRange, OperationResult, Options, PeerAddr,
     Read, Refusal, RequestError, ScanOptions, Secret, Ticket, Transact, Val, Version, WriteCommand,
@@ -15,8 +13,10 @@ use aspen_client::{
 use aspen_core::ids::NodeId;
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, VALUE_BYTES_MAX};
-use aspen_core::protocol::{ClusterInfo, ErrorReply};
 use aspen_node::Timing;
+use aspen_protocol::{ClusterInfo, ErrorReply};
+use aspen_server::join;
+use aspen_server::server::Server;
 use aspen_tests::cluster::{Cluster, pause};
 use aspen_tests::guests;
 

@@ -2,8 +2,8 @@
 
 use aspen_client::{CallError, Client, ProfileId, Refusal, RequestError, Val, WriteError};
 use aspen_core::ids::ComponentHash;
-use aspen_core::protocol::ErrorReply;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 use bytes::Bytes;

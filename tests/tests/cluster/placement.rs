@@ -5,19 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen::join;
-use aspen::server::{BoundServer, ServerError};
 use aspen_client::{
     AUDIT_PREFIX, Client, Expectation, KeyRange, PeerAddr, Read, RequestError, Ticket,
     TransactionOutcome, stale,
 };
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, PlacementChange, Replicas};
-use aspen_core::protocol::{
-    ClusterInfo, ErrorReply, PROTOCOL_VERSION, Request, Response, ScanRequest,
-};
 use aspen_net::{Handler, IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::{NodeHandler, Timing};
+use aspen_protocol::{ClusterInfo, ErrorReply, PROTOCOL_VERSION, Request, Response, ScanRequest};
+use aspen_server::join;
+use aspen_server::server::{BoundServer, ServerError};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 use tokio::task::JoinHandle;
 

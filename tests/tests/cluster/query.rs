@@ -7,8 +7,8 @@ use aspen_client::{
 };
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::ErrorReply;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use aspen_client::{CallError, Client, Val, WriteOp};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{LogIndex, ShardId};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::val::decode_vals;
 use aspen_node::{ReplayError, ReplayReport, Timing, replay};
 use aspen_tests::cluster::Cluster;

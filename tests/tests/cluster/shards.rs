@@ -10,7 +10,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Returns the number of shards that each node reports leading.
 fn leads(cluster: &Cluster) -> Vec<usize> {
-    let of = |server: &Option<aspen::server::Server>| {
+    let of = |server: &Option<aspen_server::server::Server>| {
         let node = server.as_ref().map(|server| server.node());
         node.map_or(0, |node| node.router().all().filter(|shard| node.leads(*shard)).count())
     };

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use aspen::dev::DevCluster;
 use aspen_client::{KeyRange, ScanOptions};
 use aspen_node::Timing;
+use aspen_server::dev::DevCluster;
 use aspen_tests::cluster::Cluster;
 
 fn chain(error: &dyn std::error::Error) -> String {

@@ -3,20 +3,21 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aspen::backup::{self, Files, Keys, RecordsHash, Restorable};
+use aspen_backup::{self as backup, Files, Keys, RecordsHash, Restorable};
 use aspen_client::{
     AccessChange, At, Client, FirstRun, KeyRange, Options, Owner, ScanOptions, ScheduledCall,
     Secret, Ticket, Val,
 };
 use aspen_core::codec::{decode, encode};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{
     Caller, ComponentHash, Name, NodeId, RequestId, SessionId, ShardId, Timestamp,
 };
-use aspen_core::protocol::{Command, ErrorReply, JoinProof, Outcome, Request, Response, Timed};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Operation, Transact};
 use aspen_net::{IrohConfig, IrohTransport, NetError, PeerAddr, Purpose, Transport};
 use aspen_node::Timing;
+use aspen_protocol::{ErrorReply, JoinProof, Request, Response, Timed};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 use aspen_tests::guests;
 use aspen_tests::history::Choices;

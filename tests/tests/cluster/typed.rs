@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use aspen_client::typed::{Change, CheckError, Component, FromPayload, KeyedCall, TypedCallError};
 use aspen_client::{Consistency, Expectation, GuestFault, Key, Read, Refusal, RequestError};
-use aspen_core::protocol::ErrorReply;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 use aspen_tests::typed::bank::{Bank, Receipt};

@@ -3,12 +3,12 @@
 
 use std::cell::RefCell;
 
-use aspen::server::BoundServer;
 use aspen_client::{CallError, Client, Options, UploadProgress, WriteError};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX};
-use aspen_core::protocol::ErrorReply;
 use aspen_functions::CompileCheck;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
+use aspen_server::server::BoundServer;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::{component, padded};
 use bytes::Bytes;

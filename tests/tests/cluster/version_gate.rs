@@ -1,8 +1,8 @@
 //! The version gate, with a protocol version that exists only in this test.
 
 use aspen_core::ids::{ProfileId, ShardId};
-use aspen_core::protocol::PROTOCOL_VERSION;
 use aspen_net::PeerAddr;
+use aspen_protocol::PROTOCOL_VERSION;
 use aspen_tests::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,10 +17,10 @@
 use std::time::Duration;
 
 use aspen_client::{FirstRun, ScheduledCall, Timestamp, Transact, Val, WriteOp, after};
+use aspen_core::entry::{Command, Outcome, UploadPart};
 use aspen_core::ids::{ComponentHash, ShardId};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Outcome, UploadPart};
 use aspen_tests::lone_node::{SESSION, Store, until};
 use bytes::Bytes;
 

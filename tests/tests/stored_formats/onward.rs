@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use aspen_client::{Cause, ChangeSet, Lease, RequestError, Val};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ComponentHash, Name, ShardId};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 

@@ -9,9 +9,10 @@ use std::fmt::Write;
 
 use aspen_client::{KeyRange, LeaseId, ScanOptions};
 use aspen_core::codec::decode;
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
-use aspen_core::protocol::{Consistency, Outcome, Request, Response};
 use aspen_core::transaction::Read;
+use aspen_protocol::{Consistency, Request, Response};
 use aspen_tests::lone_node::Store;
 
 use crate::content::{DELIVERED, reported, tags};

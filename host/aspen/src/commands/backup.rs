@@ -11,18 +11,18 @@ use aspen_client::{Client, Timestamp};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::backup::{
-    self, BackupError, CheckReport, Files, FollowEvent, FollowOptions, Keys, RecordsHash,
-    Restorable, Totals,
-};
 use crate::commands::backup_bar::Bar;
 use crate::commands::from_node::FromNode;
 use crate::commands::metrics::must_be_free;
 use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
-use crate::metrics::{replace_file, text_of_backup};
 use crate::print::{emit, exact_time, say, size};
+use aspen_backup::{
+    self as backup, BackupError, CheckReport, Files, FollowEvent, FollowOptions, Keys, RecordsHash,
+    Restorable, Totals,
+};
+use aspen_server::metrics::{replace_file, text_of_backup};
 
 pub const BACKUP_HELP: &str = "\
 Examples:

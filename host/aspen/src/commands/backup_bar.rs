@@ -7,9 +7,9 @@ use aspen_client::Timestamp;
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use serde_json::json;
 
-use crate::backup::{RecordsHash, Totals, moments};
 use crate::failure::Failure;
 use crate::print::{emit, size};
+use aspen_backup::{RecordsHash, Totals, moments};
 
 /// The progress, on standard error if that is a terminal.
 pub struct Bar {

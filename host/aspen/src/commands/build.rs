@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use aspen_functions::check;
 use clap::Args;
 
-use crate::build::{BuildError, BuildOptions, build, componentize};
-use crate::client_gen::error::ClientGenError;
-use crate::client_gen::{Options, from_path, signatures};
 use crate::failure::Failure;
-use crate::language::Language;
 use crate::print::{say, warn};
-use crate::scaffold;
+use aspen_toolchain::build::{BuildError, BuildOptions, build, componentize};
+use aspen_toolchain::client_gen::error::ClientGenError;
+use aspen_toolchain::client_gen::{Options, from_path, signatures};
+use aspen_toolchain::language::Language;
+use aspen_toolchain::scaffold;
 
 /// `aspen new`
 #[derive(Debug, Args)]
@@ -41,7 +41,11 @@ pub struct Build {
 
 /// Creates a function project.
 pub fn new(options: &New) -> Result<(), Failure> {
-    scaffold::create(&options.name, options.lang)
+    let (name, language) = (&options.name, options.lang);
+    let component = scaffold::create(name, language)?;
+    let upload = format!("aspen upload {} --name {name}", component.display());
+    let next = format!("aspen test {name}\n  aspen build {name}\n  {upload}");
+    say(&format!("Created a {language} function in {name}/. Next:\n  {next}"))
 }
 
 /// Builds a function and writes the component if a node would accept it.

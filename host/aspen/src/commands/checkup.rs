@@ -14,10 +14,9 @@ use std::collections::BTreeSet;
 
 use aspen_client::{Client, Profiles, RequestError, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
-use aspen_core::protocol::NodeMetrics;
+use aspen_protocol::NodeMetrics;
 use serde_json::json;
 
-use crate::backup::{BackupError, Files, check, latest};
 use crate::commands::backup::secret_keys;
 use crate::commands::connect::answers;
 use crate::commands::doctor::Doctor;
@@ -26,6 +25,7 @@ use crate::commands::values::now;
 use crate::failure::Failure;
 use crate::print::{exact_time, say, time};
 use crate::txn_print::print_ms;
+use aspen_backup::{BackupError, Files, check, latest};
 
 /// Maximum paused schedules or consumers to list, about one line's worth.
 const NAMES_MAX: usize = 5;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use aspen_client::Client;
 use clap::Args;
 
-use crate::client_gen::{Language, Options, from_manifest, from_path};
 use crate::commands::names;
 use crate::failure::Failure;
 use crate::print::print_bytes;
+use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 
 /// `aspen client-gen`
 #[derive(Debug, Args)]

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use aspen_client::{Client, ProfileId, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PlacedNode, Replicas};
-use aspen_core::protocol::{ClusterInfo, ReplicaStatus};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ClusterInfo, ReplicaStatus};
 use clap::Subcommand;
 use serde_json::{Value as Json, json};
 

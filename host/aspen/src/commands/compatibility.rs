@@ -7,7 +7,7 @@
 use std::fmt::Write;
 
 use aspen_client::{Client, Manifest, RequestError};
-use aspen_core::protocol::ErrorReply;
+use aspen_protocol::ErrorReply;
 use clap::Args;
 
 use crate::failure::Failure;

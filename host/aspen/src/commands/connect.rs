@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aspen_client::{Client, Options, PeerAddr, RequestError, Secret, Ticket};
-use aspen_core::protocol::ErrorReply;
+use aspen_protocol::ErrorReply;
 
 use crate::failure::Failure;
 use crate::txn_print::print_ms;

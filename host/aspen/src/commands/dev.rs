@@ -7,8 +7,8 @@ use clap::Args;
 
 use crate::commands::full_disk::{space_reclaimed, start_again};
 use crate::commands::serving::{compile_apart, keep_files_private, ready, refused, stop_signal};
-use crate::dev::DevCluster;
 use crate::failure::Failure;
+use aspen_server::dev::DevCluster;
 
 /// `aspen dev`
 #[derive(Debug, Args)]

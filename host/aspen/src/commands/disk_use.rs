@@ -9,7 +9,7 @@
 //! of each file is free for reuse.
 
 use aspen_client::{Client, NodeId, PeerAddr};
-use aspen_core::protocol::DiskUse;
+use aspen_protocol::DiskUse;
 use serde_json::json;
 
 use crate::commands::connect::answers;

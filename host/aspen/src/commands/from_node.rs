@@ -10,13 +10,13 @@ use clap::Args;
 use futures::executor::block_on;
 use serde_json::json;
 
-use crate::backup::{Files, Manifest, RecordsHash, save_recovered};
 use crate::commands::backup::{Encryption, interrupted, refused, refused_at, remove_spool};
 use crate::commands::backup_bar::Bar;
 use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::failure::Failure;
-use crate::health::names;
 use crate::print::{emit, exact_time};
+use aspen_backup::{Files, Manifest, RecordsHash, save_recovered};
+use aspen_server::health::names;
 
 const HELP: &str = "\
 Stop the nodes that are left, and copy their data directories to one machine. Give all of them:

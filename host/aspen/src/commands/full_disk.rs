@@ -13,7 +13,7 @@ use tokio_real::task::spawn_blocking;
 use tokio_real::time::sleep;
 
 use crate::failure::Failure;
-use crate::server::Server;
+use aspen_server::server::Server;
 
 /// The interval at which a node checks its disk.
 const LOOK_EVERY: Duration = Duration::from_secs(2);

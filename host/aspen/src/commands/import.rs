@@ -26,8 +26,8 @@ use serde_json::{Value as Json, json};
 use crate::commands::keys::INCOMPLETE_EXPORT;
 use crate::commands::serving::{keep_files_private, refused};
 use crate::failure::Failure;
-use crate::join::init_filled;
 use crate::print::emit;
+use aspen_server::join::init_filled;
 
 const IMPORT_HELP: &str = "\
 Examples:

@@ -10,8 +10,8 @@ use clap::Args;
 
 use crate::commands::connect::answers;
 use crate::failure::Failure;
-use crate::metrics::{Format, replace_file, text_of};
 use crate::print::print_bytes;
+use aspen_server::metrics::{Format, replace_file, text_of};
 
 /// How often a node rewrites its file. Monitoring systems scrape at most every 15 seconds.
 const FILE_EVERY: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use aspen_client::{
 };
 use aspen_core::access::RunMode;
 use aspen_core::key::Pattern;
-use aspen_core::protocol::ErrorReply;
+use aspen_protocol::ErrorReply;
 
 use crate::failure::Failure;
 

@@ -16,9 +16,9 @@ use crate::commands::replace::{must_be_member, take_place};
 use crate::commands::serving::{compile_apart, keep_files_private, ready, refused, stop_signal};
 use crate::commands::values::{duration, node_number};
 use crate::failure::Failure;
-use crate::listen_config::{ListenConfig, advertised};
-use crate::server::Server;
-use crate::{join, member};
+use aspen_server::listen_config::{ListenConfig, advertised};
+use aspen_server::server::Server;
+use aspen_server::{join, member};
 
 /// `aspen node`
 #[derive(Debug, Args)]

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use aspen_client::{Client, NodeId, Options, RequestError};
-use aspen_core::protocol::ErrorReply;
 use aspen_net::Ticket;
+use aspen_protocol::ErrorReply;
 use tokio_real::time::sleep;
 
 use crate::commands::serving::refused;
 use crate::failure::Failure;
-use crate::server::{Server, ServerError};
+use aspen_server::server::{Server, ServerError};
 
 /// How often the new node checks whether the cluster can reach it.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -12,15 +12,15 @@ use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
 
-use crate::backup::{Files, Restorable};
 use crate::commands::backup::{BACKUP_HELP, refused, secret_keys};
 use crate::commands::backup_bar::Bar;
 use crate::commands::import::disk_fails;
 use crate::commands::serving::{self, compile_apart, keep_files_private};
 use crate::commands::values::past;
 use crate::failure::Failure;
-use crate::join::init_filled;
 use crate::print::{bytes_json, emit};
+use aspen_backup::{Files, Restorable};
+use aspen_server::join::init_filled;
 
 const UNPAUSE_HELP: &str = "\
 A backup has no change log. So a consumer that was behind at the moment of the backup never \

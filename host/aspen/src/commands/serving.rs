@@ -7,7 +7,7 @@ use aspen_client::RequestError;
 use aspen_functions::CompileCheck;
 
 use crate::failure::Failure;
-use crate::server::{self, ServerError};
+use aspen_server::server::{self, ServerError};
 
 /// Compiles uploads in a child process of this binary. On Linux, this works even if the binary has
 /// been replaced.

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use aspen_client::{ChangeLogStatus, Client, PeerAddr, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
+use aspen_protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use clap::Args;
 use serde_json::{Value as Json, json};
 use tokio_real::time::{sleep, timeout};
@@ -35,9 +35,9 @@ use crate::commands::disk_use;
 use crate::commands::metrics::must_be_free;
 use crate::commands::values::interval;
 use crate::failure::Failure;
-use crate::health::{CHECKS, Check, Diagnosis, Observation};
-use crate::metrics::{replace_file, text_of_checks};
 use crate::print::{say, size, time};
+use aspen_server::health::{CHECKS, Check, Diagnosis, Observation};
+use aspen_server::metrics::{replace_file, text_of_checks};
 
 /// `aspen status`
 #[derive(Debug, Args)]

@@ -19,7 +19,7 @@ use super::build::{self, Build};
 use super::serving::stop_signal;
 use crate::failure::Failure;
 use crate::print::say;
-use crate::test_engine::{TestCall, TestEngine};
+use aspen_toolchain::test_engine::{TestCall, TestEngine};
 
 /// `aspen test`
 #[derive(Debug, Args)]

@@ -17,11 +17,11 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
-use crate::backup::RecordsHash;
 use crate::commands::backup_bar::Bar;
 use crate::commands::values::{past, shard_number};
 use crate::failure::Failure;
 use crate::print::{say, size};
+use aspen_backup::RecordsHash;
 
 /// `aspen verify`
 #[derive(Debug, Args)]

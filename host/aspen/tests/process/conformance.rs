@@ -19,7 +19,7 @@ use serde_json::{Value as Json, json};
 use tokio_real as tokio;
 
 use crate::javascript::{TOOLS, has_node};
-use crate::python::{PACKAGE, has_python, put_together};
+use crate::python::{PACKAGE, assemble, has_python};
 use crate::server::{Server, path, reported, run};
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/clients/cases.json");
@@ -59,7 +59,7 @@ fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
     check(&|| rust(&ticket));
     std::fs::create_dir_all(TOOLS).unwrap();
     let packages = tempfile::tempdir_in(TOOLS).unwrap();
-    put_together(packages.path());
+    assemble(packages.path());
     let other = |program: &str, args: &[&str]| {
         let mut command = Command::new(program);
         command.args(args).env("PYTHONPATH", packages.path()).env("ASPEN_CASES", CASES);

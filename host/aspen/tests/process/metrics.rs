@@ -130,8 +130,8 @@ fn process_metrics_of_alerts_and_dashboard_exist() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);
-    let text = aspen::metrics::text_of_backup(Default::default())
-        + &aspen::metrics::text_of_checks([("quorum", 0)].into_iter())
+    let text = aspen_server::metrics::text_of_backup(Default::default())
+        + &aspen_server::metrics::text_of_checks([("quorum", 0)].into_iter())
         + &run(&dir, &["metrics"]).1;
     server.interrupt();
     let known = families(&text);

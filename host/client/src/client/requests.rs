@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
-use aspen_core::protocol::{Command, Consistency, ErrorReply, Outcome, Request, Response};
 use aspen_core::refusal::Refusal;
+use aspen_protocol::{Consistency, ErrorReply, Request, Response};
 use snafu::{OptionExt, ensure};
 use tokio::time::timeout;
 

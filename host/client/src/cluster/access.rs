@@ -7,10 +7,11 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Policy, Signature};
+use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, Owner};
 use aspen_core::key::Pattern;
-use aspen_core::protocol::{BudgetUsage, ClientUsage, Command, Holdings, Request, Response};
 use aspen_net::PeerAddr;
+use aspen_protocol::{BudgetUsage, ClientUsage, Holdings, Request, Response};
 
 use crate::arguments::to_name;
 use crate::client::Client;

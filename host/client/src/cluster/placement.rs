@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, Request, Response};
 use aspen_net::{PeerAddr, PeerId, Secret};
+use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, Request, Response};
 use tokio::time::sleep;
 
 use crate::client::Client;

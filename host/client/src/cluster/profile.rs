@@ -1,7 +1,7 @@
 //! Profiles: the execution settings for functions. Like code and input, they affect outcomes.
 
 use aspen_core::ids::{NodeId, ProfileId, ShardId};
-use aspen_core::protocol::{ErrorReply, NodeStatus, Request, Response};
+use aspen_protocol::{ErrorReply, NodeStatus, Request, Response};
 
 use crate::client::Client;
 use crate::error::*;

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_core::key::Pattern;
-use aspen_core::protocol::{Command, ErrorReply, Request, Response};
 use aspen_core::state::{Amount, Quota, QuotaLimit};
+use aspen_protocol::{ErrorReply, Request, Response};
 
 use crate::client::Client;
 use crate::error::*;

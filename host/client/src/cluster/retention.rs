@@ -1,8 +1,9 @@
 //! Change log retention.
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::protocol::{Command, Request, Response};
 use aspen_core::state::{CatalogChange, ChangeLogStatus, Retention};
+use aspen_protocol::{Request, Response};
 
 use crate::client::Client;
 use crate::error::*;

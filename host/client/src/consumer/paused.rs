@@ -12,7 +12,8 @@
 use std::collections::BTreeMap;
 
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::protocol::{Item, WatchToken};
+use aspen_core::view::Item;
+use aspen_protocol::WatchToken;
 
 use super::{TAG, is_of_consumer, place_of};
 use crate::client::Client;

@@ -2,10 +2,11 @@
 //!
 //! Changes are applied shard by shard. After a partial failure, repeat the request to finish.
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
 use aspen_core::ids::{ComponentHash, ShardId};
-use aspen_core::protocol::{Command, ComponentInfo, Outcome, Request, Response};
 use aspen_core::view::Alias;
+use aspen_protocol::{ComponentInfo, Request, Response};
 use snafu::ensure;
 
 use crate::arguments::to_name;

@@ -5,14 +5,13 @@
 
 use std::time::Duration;
 
+use aspen_core::entry::{Command, DryRun, Outcome, QueryReply as CoreQueryReply};
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, RequestId, Revision, ShardId};
-use aspen_core::protocol::{
-    At, Command, Consistency, DryRun, Outcome, Query, QueryReply as CoreQueryReply, Request,
-    Response,
-};
 use aspen_core::transaction::Read;
 use aspen_core::val::{Val, decode_vals, encode_vals};
+use aspen_core::view::At;
+use aspen_protocol::{Consistency, Query, Request, Response};
 use bytes::Bytes;
 use snafu::{OptionExt, ensure};
 
@@ -119,7 +118,7 @@ impl Client {
 
     /// Runs a read-only function on the shard that owns `key`, bypassing the log.
     ///
-    /// A function that writes is rejected ([`aspen_core::protocol::ErrorReply::QueryWrites`]). With
+    /// A function that writes is rejected ([`aspen_protocol::ErrorReply::QueryWrites`]). With
     /// [`crate::stale`], any replica can serve the query.
     pub async fn query(
         &self,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use aspen_core::function::{CallNote, FunctionStatistics};
 use aspen_core::ids::{ComponentHash, LogIndex, RequestId, ShardId};
-use aspen_core::protocol::{Request, Response};
+use aspen_protocol::{Request, Response};
 use tokio::time::timeout;
 
 use crate::client::Client;

@@ -17,11 +17,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Call;
 use aspen_core::ids::{Name, Timestamp};
-use aspen_core::protocol::{Command, Outcome, Request, Response};
 use aspen_core::state::{FirstRun, NewSchedule, Schedule};
 use aspen_core::val::Val;
+use aspen_protocol::{Request, Response};
 
 use crate::arguments::{to_key, to_name};
 use crate::client::Client;

@@ -5,9 +5,9 @@
 //! is sent in one entry; a larger one is sent in 1 MiB parts, followed by an entry that assembles
 //! them. No parts are sent to a shard that already has the component.
 
+use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
 use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, UPLOAD_PART_BYTES_MAX};
-use aspen_core::protocol::{Command, Outcome, Upload, UploadPart};
 use aspen_core::refusal::Refusal;
 use bytes::Bytes;
 use snafu::ensure;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use aspen_core::protocol::{ClusterInfo, Request, Response};
 use aspen_net::{Backoff, PeerAddr};
+use aspen_protocol::{ClusterInfo, Request, Response};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep};
 

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::ClusterInfo;
 use aspen_net::PeerAddr;
+use aspen_protocol::ClusterInfo;
 use tokio::time::Instant;
 
 /// How long redirects to an unresponsive node are ignored. Followers point to a dead leader until

@@ -16,9 +16,9 @@
 use std::time::Duration;
 
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::{ClusterInfo, Request, Response};
 use aspen_net::limits::KEEP_ALIVE_INTERVAL;
 use aspen_net::{Backoff, PeerAddr, Purpose};
+use aspen_protocol::{ClusterInfo, Request, Response};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep};
@@ -130,8 +130,8 @@ mod tests {
     use aspen_core::codec::encode;
     use aspen_core::ids::{NodeId, Timestamp};
     use aspen_core::placement::Placement;
-    use aspen_core::protocol::Timed;
     use aspen_net::{BoxFuture, NetError, Secret, Transport};
+    use aspen_protocol::Timed;
 
     use super::*;
 

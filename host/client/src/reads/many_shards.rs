@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::Key;
-use aspen_core::protocol::{Consistency, ErrorReply};
 use aspen_core::transaction::{Expectation, Operation, OperationResult, Read, Transact};
 use aspen_core::view::Record;
+use aspen_protocol::{Consistency, ErrorReply};
 use futures::future::try_join_all;
 use snafu::OptionExt;
 

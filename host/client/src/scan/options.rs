@@ -1,6 +1,7 @@
 //! Scan options and memory limits.
 
-use aspen_core::protocol::{At, Consistency};
+use aspen_core::view::At;
+use aspen_protocol::Consistency;
 
 /// Bytes of keys and values that a scan buffers in total, provided two entries per shard fit.
 pub const SCAN_BUFFER_BYTES: usize = 16 << 20;

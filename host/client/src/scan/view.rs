@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use aspen_core::ids::{ShardId, ViewId};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{At, ErrorReply, Page, Request, Response, ScanRequest, ViewInfo};
+use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ErrorReply, Request, Response, ScanRequest, ViewInfo};
 use futures::future::try_join_all;
 use snafu::{OptionExt, ensure};
 use tokio::sync::oneshot;

@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::TXN_SHARDS_MAX;
-use aspen_core::protocol::{Consistency, Outcome, Page, ScanRequest};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{BuildError, Expiry, Transact, WriteOp};
+use aspen_core::view::Page;
+use aspen_protocol::{Consistency, ScanRequest};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use snafu::{OptionExt, ensure};

@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Item, Outcome, Page};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{ConflictError, Read, WriteOp};
 use aspen_core::view::Record;
+use aspen_core::view::{Item, Page};
 
 use crate::error::*;
 use crate::transaction::range_reads::{RangeRead, RangeReads};

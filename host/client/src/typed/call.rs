@@ -6,11 +6,12 @@ use std::future::{Future, IntoFuture};
 use std::marker::PhantomData;
 use std::pin::Pin;
 
+use aspen_core::entry::DryRun;
 use aspen_core::ids::{Fuel, Revision};
-use aspen_core::protocol::{Consistency, DryRun};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Read;
 use aspen_core::val::{IntoVal, Val};
+use aspen_protocol::Consistency;
 use snafu::ensure;
 
 use crate::client::Client;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{ChangesFrom, ChangesRequest, Request, Response};
+use aspen_protocol::{ChangesFrom, ChangesRequest, Request, Response};
 use futures::future::try_join_all;
 
 use crate::client::Client;

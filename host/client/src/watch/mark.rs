@@ -7,7 +7,7 @@
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{Request, Response};
+use aspen_protocol::{Request, Response};
 use futures::future::try_join_all;
 
 use crate::client::Client;

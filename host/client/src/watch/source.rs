@@ -12,9 +12,7 @@ use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
-use aspen_core::protocol::{
-    ChangesFrom, ChangesPage, ChangesRequest, Consistency, Request, Response,
-};
+use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, Request, Response};
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 

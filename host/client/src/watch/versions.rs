@@ -6,8 +6,9 @@
 use aspen_core::change::ChangeSet;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::CHANGES_PAGE_BYTES;
-use aspen_core::protocol::{At, ChangesFrom, ChangesRequest, Consistency};
+use aspen_core::view::At;
 use aspen_core::view::Record;
+use aspen_protocol::{ChangesFrom, ChangesRequest, Consistency};
 
 use crate::arguments::to_key;
 use crate::client::Client;

@@ -74,3 +74,11 @@ fn quoted(quote: char, text: &str) -> String {
     out.push(quote);
     out
 }
+
+/// Formats encoded values, separated by commas.
+pub fn print_encoded(bytes: &bytes::Bytes) -> String {
+    match aspen_core::val::decode_vals(bytes) {
+        Ok(vals) => vals.iter().map(print).collect::<Vec<_>>().join(", "),
+        Err(error) => format!("({error})"),
+    }
+}

@@ -8,10 +8,12 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{Command, Consistency, Item, Request, Response, ScanRequest};
 use aspen_core::transaction::{Transact, WriteOp};
+use aspen_core::view::Item;
+use aspen_protocol::{Consistency, Request, Response, ScanRequest};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
 

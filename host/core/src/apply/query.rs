@@ -13,11 +13,11 @@ use bytes::Bytes;
 
 use crate::apply::context::Context;
 use crate::apply::evaluate::evaluate;
+use crate::entry::{DryRun, Outcome, QueryReply};
 use crate::function::{Call, CallResult, Functions};
 use crate::ids::Version;
 use crate::key::{Key, KeyRange};
 use crate::limits::QUERY_READS_MAX;
-use crate::protocol::{DryRun, Outcome, QueryReply};
 use crate::state::Header;
 use crate::two_phase::Locks;
 use crate::view::{Components, HostError, Record, View};

@@ -20,9 +20,9 @@ use bytes::Bytes;
 
 use crate::codec::{decode, encode};
 use crate::cross_shard::split::Split;
+use crate::entry::Outcome;
 use crate::ids::{Owner, ShardId, Timestamp, TxnId};
 use crate::limits::RESULTS_BYTES_MAX;
-use crate::protocol::Outcome;
 use crate::refusal::Refusal;
 use crate::transaction::{Conflicts, OperationResult, Transact, got_bytes};
 use crate::two_phase::{Branch, CommitReply, Decide, Decision, Finish, Prepare, Vote};

@@ -21,9 +21,9 @@ use bytes::Bytes;
 use crate::ids::{ComponentHash, Name, Revision, ShardId};
 use crate::key::{Key, KeyRange};
 use crate::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
-use crate::protocol::Page;
 use crate::refusal::Refusal;
 use crate::transaction::Read;
+use crate::view::Page;
 use crate::view::{Alias, Components, HostError, Record, View};
 
 /// The reads that are known so far, as a view for the next run.

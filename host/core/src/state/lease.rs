@@ -8,11 +8,11 @@
 //!
 //! A key's TTL is a private lease, granted by the write and removed with the key. Expiration
 //! depends only on entry time and happens only when an entry is applied, so all replicas agree and
-//! reads never consult a clock. The leader proposes [`crate::protocol::Command::Tick`] when
+//! reads never consult a clock. The leader proposes [`crate::entry::Command::Tick`] when
 //! something is due and there are no other entries.
 //!
 //! Clients cannot renew leases while a shard is unavailable. The first entry after an outage
-//! ([`crate::protocol::Command::Resume`]) restores the lost time, up to ten seconds per lease:
+//! ([`crate::entry::Command::Resume`]) restores the lost time, up to ten seconds per lease:
 //!
 //! ```text
 //!             gap

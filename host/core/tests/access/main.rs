@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
-use aspen_core::authorize::authorize;
+use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
 use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision,
@@ -18,12 +18,13 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{
-    At, ChangesFrom, ChangesRequest, Command, Consistency, JoinProof, Outcome, Query, Request,
-    ScanRequest, Upload, UploadPart,
-};
 use aspen_core::state::{FirstRun, NewSchedule, Retention};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
+use aspen_core::view::At;
+use aspen_protocol::authorize::authorize;
+use aspen_protocol::{
+    ChangesFrom, ChangesRequest, Consistency, JoinProof, Query, Request, ScanRequest,
+};
 use proptest::prelude::*;
 
 mod list;

@@ -1,9 +1,9 @@
 //! Quotas in apply. After each entry `Model::check` counts all keys again.
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Timestamp, TxnId};
 use aspen_core::limits::{QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Amount, Quota, QuotaLimit, Quotas, State};
 use aspen_core::transaction::{Expiry, Transact, WriteOp};

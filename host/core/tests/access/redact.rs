@@ -2,15 +2,13 @@
 
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::encode;
+use aspen_core::entry::{Command, DryRun, Outcome, QueryReply};
 use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, GuestFault};
 use aspen_core::ids::{Fuel, LeaseId, LogIndex, Owner, Revision, Timestamp, Version};
-use aspen_core::protocol::{
-    ChangesPage, Command, DryRun, ErrorReply, LeaseInfo, NodeActivity, NodeMetrics, Outcome,
-    QueryReply, Response,
-};
-use aspen_core::redact::Redactor;
 use aspen_core::refusal::{QuotaUnit, Refusal};
 use aspen_core::transaction::{Actual, ConflictError, Expectation, WriteOp};
+use aspen_protocol::redact::Redactor;
+use aspen_protocol::{ChangesPage, ErrorReply, LeaseInfo, NodeActivity, NodeMetrics, Response};
 
 use super::{SHARD, call, caller, grant, hash, key, write};
 

@@ -1,6 +1,7 @@
 //! Owners and shares in apply: a tenant neither uses nor crowds out what others hold.
 
 use aspen_core::access::{Tenant, share_of};
+use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::CallerPrincipal;
 use aspen_core::ids::{
@@ -8,7 +9,6 @@ use aspen_core::ids::{
     TxnId,
 };
 use aspen_core::limits::*;
-use aspen_core::protocol::{Command, Outcome, Upload, UploadPart};
 use aspen_core::refusal::{Refusal, Resource};
 use aspen_core::state::{FirstRun, NewSchedule, RequestStatus, Sessions, State};
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};

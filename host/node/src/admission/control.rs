@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, Owner, ShardId};
-use aspen_core::protocol::ErrorReply;
+use aspen_protocol::ErrorReply;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 

@@ -13,15 +13,15 @@
 use std::sync::{Arc, Weak};
 
 use aspen_core::access::{AuditEvent, AuditKind};
-use aspen_core::audited::fingerprint;
 use aspen_core::codec::decode;
 use aspen_core::ids::Timestamp;
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{ACCESS_EVENT_BYTES_MAX, AUDIT_EVENTS_MAX};
-use aspen_core::protocol::{ErrorReply, Response};
 use aspen_core::transaction::WriteOp;
 use aspen_core::view::HostError;
 use aspen_net::Origin;
+use aspen_protocol::audited::fingerprint;
+use aspen_protocol::{ErrorReply, Response};
 use tokio::time::sleep;
 
 use crate::context::{AuditQueue, NodeContext};

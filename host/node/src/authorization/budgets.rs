@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::key::{Key, KeyRange, Pattern};
-use aspen_core::protocol::{Command, ErrorReply, Request, Response};
 use aspen_core::transaction::{Operation, Read};
+use aspen_protocol::{ErrorReply, Request, Response};
 
 use crate::context::{Meter, NodeContext};
 use crate::limits::BUDGETS_MAX;

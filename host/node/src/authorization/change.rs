@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use aspen_core::access::{ACCESS_KEY, AccessChange, AccessError, AccessList, Grant, Policy};
 use aspen_core::ids::{Caller, NodeId, ShardId, Timestamp};
-use aspen_core::protocol::{ErrorReply, Response};
 use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, Response};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::protocol::{ErrorReply, Request};
 use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, Request};
 use tokio::time::{Instant, timeout};
 
 use crate::authorization::copy::look_at_list;

@@ -6,11 +6,12 @@
 //! the alias, which continue to run.
 
 use aspen_core::access::{Permission, Signature};
+use aspen_core::entry::{Command, Upload};
 use aspen_core::ids::{ComponentHash, Name, Timestamp};
 use aspen_core::key::Pattern;
 use aspen_core::limits::SIGNATURES_MAX;
-use aspen_core::protocol::{Command, ErrorReply, Response, Upload};
 use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, Response};
 
 use crate::context::NodeContext;
 use crate::system;

@@ -4,9 +4,10 @@
 //! what the client sent. A schedule's scope is recomputed for each run. Out of scope: enforcement,
 //! which is part of the state machine (`aspen_core::apply`).
 
+use aspen_core::entry::Command;
 use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::CallerPrincipal;
-use aspen_core::protocol::{Command, Request};
+use aspen_protocol::Request;
 
 use crate::context::NodeContext;
 

@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use aspen_core::key::Pattern;
-use aspen_core::protocol::BudgetUsage;
+use aspen_protocol::BudgetUsage;
 
 use super::usage::Meter;
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::{Consistency, ErrorReply};
+use aspen_protocol::{Consistency, ErrorReply};
 
 use super::node_context::NodeContext;
 use crate::replica::Replica;

@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use aspen_core::access::{AccessList, Principal};
 use aspen_core::ids::{Caller, CallerPrincipal, Name, Owner};
-use aspen_core::protocol::ClientUsage;
 use aspen_net::PeerId;
+use aspen_protocol::ClientUsage;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{PROTOCOL_VERSION, ReplicaStatus};
 use aspen_functions::WasmFunctions;
+use aspen_protocol::{PROTOCOL_VERSION, ReplicaStatus};
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;

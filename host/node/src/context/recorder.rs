@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use aspen_core::entry::OutcomeKind;
 use aspen_core::function::Histogram;
 use aspen_core::key::Key;
-use aspen_core::protocol::{NodeActivity, OutcomeKind, RequestKind, RequestMetrics};
+use aspen_protocol::{NodeActivity, RequestKind, RequestMetrics};
 use tokio::time::Instant;
 
 use super::hot_keys::HotKeys;

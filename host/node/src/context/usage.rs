@@ -7,7 +7,7 @@
 //!
 //! The balance may become negative, so a request of any size can be admitted. Guarantees that a
 //! client over its budget is throttled to that budget. Out of scope: other nodes, which have their
-//! own buckets, and the cost model (`aspen_core::cost`).
+//! own buckets, and the cost model (`aspen_protocol::cost`).
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use aspen_core::access::Grant;
 use aspen_core::ids::{Caller, CallerPrincipal, Owner};
 use aspen_core::key::Pattern;
-use aspen_core::protocol::{BudgetUsage, ClientUsage, ErrorReply};
+use aspen_protocol::{BudgetUsage, ClientUsage, ErrorReply};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -37,7 +37,7 @@ pub struct KnownClient {
 /// The state that both keys of a principal share on this node.
 pub struct Account {
     pub meter: Meter,
-    /// Meters requests that match [`aspen_core::cost::is_upkeep`].
+    /// Meters requests that match [`aspen_protocol::cost::is_upkeep`].
     pub upkeep: Meter,
     /// Held during upload validation, to limit each tenant to one slot in the compiler queue.
     pub uploading: tokio::sync::Mutex<()>,

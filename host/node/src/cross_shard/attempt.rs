@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event};
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp, TxnId};
-use aspen_core::protocol::Command;
 use aspen_core::two_phase::Decision;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};

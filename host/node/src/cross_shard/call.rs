@@ -14,12 +14,13 @@ use std::sync::Arc;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::cross_shard::Split;
+use aspen_core::entry::Outcome;
 use aspen_core::function::{Call, CallEnd, CallResult};
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::{ErrorReply, Outcome, Response};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{ConflictError, Operation, Read, Transact};
 use aspen_core::two_phase::{CommitReply, FunctionRun};
+use aspen_protocol::{ErrorReply, Response};
 use bytes::Bytes;
 use tokio::time::Instant;
 

@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, TxnId};
-use aspen_core::protocol::{Command, ErrorReply, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::two_phase::{CommitReply, Decide, Decision};
 use aspen_net::Backoff;
+use aspen_protocol::ErrorReply;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 

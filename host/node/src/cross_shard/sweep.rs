@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, ShardId, TxnId};
-use aspen_core::protocol::Command;
 use aspen_core::two_phase::{Decision, Finish};
 use aspen_core::view::HostError;
 use bytes::Bytes;

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::cross_shard::{Coordinator, CoordinatorReply, Split};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, TxnId};
-use aspen_core::protocol::{Command, ErrorReply, Outcome, Response};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Transact;
 use aspen_core::two_phase::CommitReply;
 use aspen_net::Backoff;
+use aspen_protocol::{ErrorReply, Response};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};

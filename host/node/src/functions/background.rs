@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, ShardId};
-use aspen_core::protocol::ErrorReply;
 use aspen_net::PeerId;
+use aspen_protocol::ErrorReply;
 use aspen_store::Pool;
 use tokio::sync::oneshot;
 

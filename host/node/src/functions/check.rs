@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use aspen_core::protocol::ErrorReply;
 use aspen_functions::CompileError;
+use aspen_protocol::ErrorReply;
 use bytes::Bytes;
 use tokio::task::JoinHandle;
 

@@ -16,9 +16,9 @@
 use std::time::Duration;
 
 use aspen_core::ids::{Caller, ComponentHash, NodeId};
-use aspen_core::protocol::{Consistency, ErrorReply};
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, View};
+use aspen_protocol::{Consistency, ErrorReply};
 use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};

@@ -7,10 +7,8 @@ use std::sync::Arc;
 
 use aspen_core::ids::{ComponentHash, ComponentRef, Name, ShardId};
 use aspen_core::limits::UPLOAD_PART_BYTES_MAX;
-use aspen_core::protocol::{
-    ComponentInfo, ComponentPart, Consistency, ErrorReply, Request, Response,
-};
 use aspen_core::view::{Alias, AliasTarget, HostError};
+use aspen_protocol::{ComponentInfo, ComponentPart, Consistency, ErrorReply, Request, Response};
 
 use crate::context::{NodeContext, find};
 use crate::functions::check::off_async;

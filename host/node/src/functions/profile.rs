@@ -6,8 +6,9 @@
 //! The operator decides, and may want to downgrade before then.
 
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, NodeId, ProfileId, ShardId};
-use aspen_core::protocol::{Command, ErrorReply, Outcome, Response};
+use aspen_protocol::{ErrorReply, Response};
 use futures::future::join_all;
 
 use crate::context::{NodeContext, led_and_ready};

@@ -7,10 +7,10 @@
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::digest::Digest;
+use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, ShardId, Timestamp, TxnId, ViewId};
 use aspen_core::key::KeyRange;
 use aspen_core::placement::Placement;
-use aspen_core::protocol::Command;
 use aspen_core::two_phase::Decision;
 use aspen_store::{LogId, Proposal, RaftEntry, StoredMembership, Vote};
 use aspen_tests::fuzz::{Counting, allocated, mutated};

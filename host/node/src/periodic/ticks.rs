@@ -13,15 +13,15 @@ use std::mem;
 use std::sync::{Arc, Weak};
 
 use aspen_core::access::AccessList;
-use aspen_core::authorize::authorize_schedule;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
-use aspen_core::cost;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, Name, Owner};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{Header, Resident, Schedule, ScheduledRun};
 use aspen_core::view::View;
 use aspen_net::PeerId;
+use aspen_protocol::authorize::authorize_schedule;
+use aspen_protocol::cost;
 use tokio::time::Instant;
 
 use crate::admission::Executor;

@@ -9,9 +9,9 @@ use std::sync::Mutex;
 
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
-use aspen_core::protocol::{ErrorReply, JoinProof};
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ErrorReply, JoinProof};
 use futures::future::join_all;
 
 use crate::context::{NodeContext, Operators, led_and_ready};

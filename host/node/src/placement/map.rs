@@ -7,7 +7,7 @@
 use std::sync::{Arc, Weak};
 
 use aspen_core::placement::{PLACEMENT_KEY, Placement};
-use aspen_core::protocol::ErrorReply;
+use aspen_protocol::ErrorReply;
 
 use crate::context::NodeContext;
 use crate::peer::PlacementMap;

@@ -7,9 +7,9 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use aspen_core::entry::decode_batch;
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::unpack;
 use aspen_store::{Log, RaftEntry, ShardLog};
 use openraft::{EntryPayload, RaftLogReader};
 use snafu::{OptionExt, ResultExt, ensure};
@@ -127,9 +127,9 @@ pub(super) async fn for_each_entry(
 }
 
 /// Returns the proposals in a Raft entry.
-pub(super) fn proposals(entry: &RaftEntry) -> io::Result<Vec<aspen_core::protocol::Entry>> {
+pub(super) fn proposals(entry: &RaftEntry) -> io::Result<Vec<aspen_core::entry::Entry>> {
     match &entry.payload {
-        EntryPayload::Normal(proposal) => unpack(&proposal.0).map_err(io::Error::other),
+        EntryPayload::Normal(proposal) => decode_batch(&proposal.0).map_err(io::Error::other),
         EntryPayload::Blank | EntryPayload::Membership(_) => Ok(vec![]),
     }
 }

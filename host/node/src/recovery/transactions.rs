@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::{Command, Entry};
 use aspen_core::function::Functions;
 use aspen_core::ids::{Caller, ShardId, Timestamp, TxnId};
-use aspen_core::protocol::{Command, Entry};
 use aspen_core::two_phase::{Decide, Decision, Finish};
 
 use super::RecoveredShard;

@@ -14,8 +14,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::encode_batch;
 use aspen_core::limits::PROPOSAL_ENTRIES_MAX;
-use aspen_core::protocol::pack;
 use aspen_store::Raft;
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -64,7 +64,7 @@ impl Batches {
         let Some(Batch { entries, mut callers, .. }) = self.queue().waiting.pop_front() else {
             return;
         };
-        let written = raft_write(&raft, pack(&entries)).await;
+        let written = raft_write(&raft, encode_batch(&entries)).await;
         self.queue().in_flight -= 1;
         if is_injected(Bug::MixedBatch) {
             callers.reverse();

@@ -3,8 +3,8 @@
 //! All such conversions are defined here.
 
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::ErrorReply;
 use aspen_core::view::HostError;
+use aspen_protocol::ErrorReply;
 use aspen_store::TypeConfig;
 use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 

@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId};
-use aspen_core::protocol::Command;
 use aspen_store::{Proposal, TypeConfig};
 #[cfg(not(madsim))]
 use openraft::Instant as _;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use aspen_core::codec::encode;
+use aspen_core::entry::{Command, Entry};
 use aspen_core::ids::{Caller, LogIndex, RequestId, Timestamp};
-use aspen_core::protocol::{Command, Entry};
 use bytes::Bytes;
 
 use crate::replica::error::ReplicaError;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::Consistency;
+use aspen_protocol::Consistency;
 use aspen_store::{LogId, TypeConfig};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;

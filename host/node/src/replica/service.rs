@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::limits::LEASE_RESUME_MS;
-use aspen_core::protocol::Command;
 use aspen_store::Proposal;
 #[cfg(not(madsim))]
 use openraft::Instant as _;

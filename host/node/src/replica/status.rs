@@ -4,7 +4,7 @@
 //! scope: divergence detection (`digest_check.rs`).
 
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 use aspen_store::Divergence;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;

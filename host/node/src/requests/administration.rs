@@ -5,11 +5,12 @@
 
 use aspen_core::access::{AuditKind, Grant};
 use aspen_core::codec::decode;
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Caller, ShardId};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{ErrorReply, Outcome, Request, Response};
 use aspen_core::refusal::Refusal;
 use aspen_net::{Origin, PeerId};
+use aspen_protocol::{ErrorReply, Request, Response};
 
 use crate::authorization::{audit, check_signature};
 use crate::context::{NodeContext, led};

@@ -6,15 +6,14 @@
 //! ```
 //!
 //! Guarantees that clients cannot read other system group keys or write any. Out of scope:
-//! permissions (`aspen_core::authorize`) and writing events (`authorization/audit.rs`).
+//! permissions (`aspen_protocol::authorize`) and writing events (`authorization/audit.rs`).
 
 use aspen_core::access::{AUDIT_PREFIX, AuditEvent, AuditKind, is_audit_range};
 use aspen_core::codec::decode;
+use aspen_core::entry::Command;
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::protocol::{
-    ChangesPage, ChangesRequest, Command, ErrorReply, Request, Response, ScanRequest,
-};
 use aspen_core::transaction::{Operation, WriteOp};
+use aspen_protocol::{ChangesPage, ChangesRequest, ErrorReply, Request, Response, ScanRequest};
 use serde_json::json;
 
 use crate::context::NodeContext;

@@ -15,12 +15,10 @@ use aspen_core::change::ChangeSet;
 use aspen_core::ids::Revision;
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
-use aspen_core::protocol::{
-    ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply, Response,
-};
 use aspen_core::state::{ChangeLogStatus, Header};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::View;
+use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply, Response};
 use tokio::time::Instant;
 
 use crate::context::{NodeContext, find};

@@ -5,12 +5,13 @@
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
+use aspen_core::entry::Outcome;
 use aspen_core::ids::TxnId;
-use aspen_core::protocol::{ErrorReply, Outcome, Response};
 use aspen_core::state::{Header, Resident};
 use aspen_core::transaction::{Expectation, Read};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
+use aspen_protocol::{ErrorReply, Response};
 use tokio::time::Instant;
 
 use crate::context::NodeContext;

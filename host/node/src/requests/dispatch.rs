@@ -7,9 +7,9 @@ use std::sync::Arc;
 use aspen_core::access::Grant;
 use aspen_core::ids::{Caller, ShardId, Timestamp};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{ErrorReply, Request, Response};
 use aspen_core::state::Resident;
 use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, Request, Response};
 
 use crate::authorization::{self, audit, budgets};
 use crate::context::{NodeContext, led, led_and_ready};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use aspen_core::access::Ledger;
 use aspen_core::ids::{Owner, ShardId};
-use aspen_core::protocol::{ErrorReply, Holdings, Response};
 use aspen_core::state::Resident;
 use aspen_core::view::View;
+use aspen_protocol::{ErrorReply, Holdings, Response};
 
 use crate::context::{NodeContext, led_and_ready};
 use crate::replica::failed;

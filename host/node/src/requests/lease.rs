@@ -4,9 +4,9 @@
 
 use aspen_core::ids::{LeaseId, ShardId};
 use aspen_core::limits::SCAN_ENTRIES_MAX;
-use aspen_core::protocol::{Consistency, ErrorReply, LeaseInfo, LeasePage, Request, Response};
 use aspen_core::state::{Header, Resident};
 use aspen_core::view::View;
+use aspen_protocol::{Consistency, ErrorReply, LeaseInfo, LeasePage, Request, Response};
 
 use crate::context::{NodeContext, find, led_and_ready};
 use crate::replica::failed;

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use aspen_core::codec::decode;
+use aspen_core::entry::{Outcome, OutcomeKind};
 use aspen_core::function::FunctionStatistics;
 use aspen_core::ids::{ComponentHash, Name, ShardId};
-use aspen_core::protocol::{
-    ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Outcome, OutcomeKind, Request, RequestKind,
-    Response,
+use aspen_protocol::{
+    ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Request, RequestKind, Response,
 };
 
 use crate::context::NodeContext;
@@ -93,7 +93,7 @@ fn clients(node: &NodeContext) -> Vec<(Name, ClientUsage)> {
 
 /// Returns the kind of a request.
 pub fn kind_of(request: &Request) -> RequestKind {
-    use aspen_core::protocol::Command;
+    use aspen_core::entry::Command;
     match request {
         Request::Get { .. } => RequestKind::Get,
         Request::Scan(_) => RequestKind::Scan,
@@ -121,7 +121,7 @@ pub fn end_of(answer: &Result<Response, ErrorReply>) -> Option<OutcomeKind> {
 #[cfg(test)]
 mod tests {
     use aspen_core::ids::ShardId;
-    use aspen_core::protocol::Consistency;
+    use aspen_protocol::Consistency;
 
     use super::*;
 

@@ -4,7 +4,7 @@
 //! placement map and Raft memberships may still hold a member's old address, which clients could
 //! not reach. Out of scope: address announcements (`placement/address.rs`).
 
-use aspen_core::protocol::{ErrorReply, Response};
+use aspen_protocol::{ErrorReply, Response};
 
 use crate::context::Access;
 use crate::peer::parse_address;

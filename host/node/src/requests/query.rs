@@ -8,15 +8,17 @@
 use std::sync::Arc;
 
 use aspen_core::apply::Context;
+use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, Owner, ProfileId, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{At, Consistency, ErrorReply, Outcome, Query, QueryReply, Response};
 use aspen_core::state::{Header, Resident};
 use aspen_core::two_phase::Locks;
+use aspen_core::view::At;
 use aspen_core::view::{HostError, View};
 use aspen_functions::WasmFunctions;
 use aspen_net::PeerId;
+use aspen_protocol::{Consistency, ErrorReply, Query, Response};
 use aspen_store::PinnedView;
 use tokio::time::Instant;
 

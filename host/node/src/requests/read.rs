@@ -6,11 +6,12 @@
 use aspen_core::ids::{ShardId, ViewId};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{READ_BYTES_MAX, SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES, TXN_OPS_MAX};
-use aspen_core::protocol::{Consistency, ErrorReply, Item, Page, Request, Response, ScanRequest};
 use aspen_core::state::Header;
 use aspen_core::transaction::Read;
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
+use aspen_core::view::{Item, Page};
+use aspen_protocol::{Consistency, ErrorReply, Request, Response, ScanRequest};
 use bytes::Bytes;
 
 use crate::context::{NodeContext, find};

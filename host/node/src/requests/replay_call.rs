@@ -9,9 +9,10 @@ use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Owner, Revision, ShardId};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{At, ErrorReply, ReplayedCall, Response};
 use aspen_core::two_phase::Locks;
+use aspen_core::view::At;
 use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, ReplayedCall, Response};
 use aspen_store::Runtime;
 use openraft::async_runtime::AsyncRuntime;
 

@@ -1,8 +1,8 @@
 //! [`Sender`]: the client that sent a request, with its permissions.
 
 use aspen_core::access::{Grant, Permission, Tenant};
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, Owner, RequestId};
-use aspen_core::protocol::Command;
 use aspen_net::Origin;
 use tokio::sync::MutexGuard;
 

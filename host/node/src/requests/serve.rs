@@ -14,16 +14,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aspen_core::access::{AuditKind, Grant};
-use aspen_core::audited::change_of;
-use aspen_core::authorize::authorize;
 use aspen_core::codec::{decode, encode};
-use aspen_core::cost;
+use aspen_core::entry::Command;
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::protocol::{
-    Command, ErrorReply, Request, RequestKind, Response, ScanRequest, Timed,
-};
-use aspen_core::redact::Redactor;
 use aspen_net::Origin;
+use aspen_protocol::audited::change_of;
+use aspen_protocol::authorize::authorize;
+use aspen_protocol::cost;
+use aspen_protocol::redact::Redactor;
+use aspen_protocol::{ErrorReply, Request, RequestKind, Response, ScanRequest, Timed};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;

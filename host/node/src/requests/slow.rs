@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
+use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::{Command, Query, Request, RequestKind};
 use aspen_net::PeerId;
+use aspen_protocol::{Query, Request, RequestKind};
 use tokio::time::Instant;
 
 /// A request's wait times, in order. All but the first apply only to writes. The remaining time is

@@ -8,8 +8,8 @@
 //! ```
 
 use aspen_core::ids::{RequestId, ShardId};
-use aspen_core::protocol::{Request, RequestKind};
 use aspen_net::PeerId;
+use aspen_protocol::{Request, RequestKind};
 use tracing::Span;
 
 /// Creates a request's span. Costs nothing unless the log level enables it.

@@ -4,7 +4,7 @@
 //! status (`replica/status.rs`).
 
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::{ClusterInfo, DiskUse, ErrorReply, NodeStatus};
+use aspen_protocol::{ClusterInfo, DiskUse, ErrorReply, NodeStatus};
 
 use crate::context::NodeContext;
 use crate::replica::LogBytes;

@@ -4,10 +4,11 @@
 //! and that any node reports its progress immediately. Retrying is harmless and only adds another
 //! entry. Out of scope: hashing (`aspen-store`) and comparison (`aspen-client`).
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, LogIndex, ShardId};
-use aspen_core::protocol::{Command, ErrorReply, Response};
 use aspen_core::state::Verification;
 use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, Response};
 
 use crate::context::{NodeContext, led};
 

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use aspen_core::codec::encode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::ids::{Caller, RequestId, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
-use aspen_core::protocol::{Command, Entry, ErrorReply, Outcome, Response, Upload};
 use aspen_core::refusal::Refusal;
+use aspen_protocol::{ErrorReply, Response};
 use bytes::Bytes;
 use tokio::time::Instant;
 

@@ -11,10 +11,12 @@
 //! (`aspen_core::two_phase`). Shards therefore need no coordination, and nothing is blocked.
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_core::ids::{Caller, Timestamp, ViewId};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{At, Command, Consistency, ErrorReply, Response, ViewInfo};
+use aspen_core::view::At;
+use aspen_protocol::{Consistency, ErrorReply, Response, ViewInfo};
 use aspen_store::{HistoryRefusal, PinnedView, Runtime, UNDO_BYTES_MAX};
 use openraft::async_runtime::AsyncRuntime;
 use tokio::time::{Instant, sleep};

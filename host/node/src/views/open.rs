@@ -34,8 +34,8 @@ use std::time::Duration;
 
 use aspen_core::ids::{ShardId, TxnId, ViewId};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{ErrorReply, Response, ViewInfo};
 use aspen_net::Backoff;
+use aspen_protocol::{ErrorReply, Response, ViewInfo};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use aspen_core::apply::AppliedEntry;
+use aspen_core::entry::{Command, Entry};
 use aspen_core::function::CallReport;
 use aspen_core::ids::{LogIndex, Timestamp};
-use aspen_core::protocol::{Command, Entry};
 use aspen_core::state::State;
 use aspen_core::two_phase::{Decide, FunctionRun};
 use aspen_core::view::HostError;

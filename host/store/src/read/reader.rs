@@ -212,7 +212,7 @@ impl StateReader {
 
     /// Returns the progress of the state hash requested by the [`Command::Verify`] at `index`.
     ///
-    /// [`Command::Verify`]: aspen_core::protocol::Command::Verify
+    /// [`Command::Verify`]: aspen_core::entry::Command::Verify
     pub fn verification(&self, index: LogIndex) -> Verification {
         // Apply registers a request before it publishes the entry as applied. Read in the other
         // order, an entry that is applied between the two reads would count as unknown.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Upload, UploadPart};
 use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{
     ComponentHash, ComponentRef, LeaseId, Name, RequestId, Revision, SessionId, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Upload, UploadPart};
 use aspen_core::state::{
     FirstRun, Header, Model, NewSchedule, QuotaLimit, Resident, Retention, State, Verification,
     hash_state,

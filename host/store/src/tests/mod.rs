@@ -25,11 +25,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::{Caller, LogIndex, NodeId, RequestId, SessionId, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{Retention, Verification};
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Record;
@@ -91,7 +91,7 @@ pub fn put(index: u64, sequence: Option<u64>, key: &str, value: &str) -> RaftEnt
 pub fn proposal(index: u64, request: Option<RequestId>, command: Command) -> RaftEntry {
     let (stamp, caller) = (Timestamp::new(index * 10), Caller::LOCAL);
     let entry =
-        aspen_core::protocol::Entry { stamp, seed: index, caller, tenant: None, request, command };
+        aspen_core::entry::Entry { stamp, seed: index, caller, tenant: None, request, command };
     normal(1, index, aspen_core::codec::encode(&entry))
 }
 

@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::LogIndex;
 use aspen_core::key::Value;
 use aspen_core::limits::VERIFICATIONS_MAX;
-use aspen_core::protocol::Command;
 use aspen_core::state::{StateHash, Verification};
 use aspen_core::view::Record;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use aspen_core::ids::{LogIndex, NodeId, Revision, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 
 /// The revision after each entry, as first seen.
 #[derive(Default)]

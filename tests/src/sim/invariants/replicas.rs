@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aspen_client::{Client, ReplicaVerification, VerificationError};
 use aspen_core::digest::Digest;
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 
 /// The first digest observed for each entry.
 #[derive(Default)]

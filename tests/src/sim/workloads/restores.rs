@@ -8,7 +8,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use aspen::backup::{self, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable};
+use aspen_backup::{
+    self as backup, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable,
+};
 use aspen_client::{
     At, Client, FirstRun, Item, KeyRange, Lease, LeaseId, ScanOptions, ScheduledCall, Timestamp,
     after,

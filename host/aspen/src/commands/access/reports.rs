@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use aspen_client::{Client, Permission, Principal};
 use aspen_core::access::{AccessEvent, AccessList};
 use aspen_core::ids::{Name, Timestamp};
-use aspen_core::protocol::{BudgetUsage, ErrorReply};
+use aspen_protocol::{BudgetUsage, ErrorReply};
 use serde_json::{Value as Json, json};
 
 use crate::commands::connect::answers;

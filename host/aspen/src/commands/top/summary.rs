@@ -8,12 +8,12 @@ use std::time::Instant;
 
 use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, Histogram};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::{
+use aspen_protocol::{
     ClientUsage, ClusterInfo, NodeMetrics, NodeStatus, ReplicaStatus, RequestKind,
 };
 
-use crate::health::Diagnosis;
 use crate::print::{size, time};
+use aspen_server::health::Diagnosis;
 
 /// One sample of all nodes.
 pub struct Look {
