@@ -21,9 +21,9 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     println!("puts, 256 in flight: {THREE_NODES}");
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
-    cluster.run(&["access", "role", "writer", "write:key-*", "read:other-*", "call:bank"])?;
+    cluster.run(&["auth", "role", "writer", "write:key-*", "read:other-*", "call:bank"])?;
     let writer =
-        cluster.run(&["access", "add", "bench", "--role", "writer", "--budget", "100000000"])?;
+        cluster.run(&["auth", "add", "bench", "--role", "writer", "--budget", "100000000"])?;
     load::client_runtime()?.block_on(async {
         let (admin, writer) = (cluster.client().await?, Client::connect(&writer).await?);
         load::run(&admin, load::put, 256, time).await?;

@@ -62,7 +62,10 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let data = directory.path().join("restored");
     println!(
         "restore                   {}",
-        speed(run(&connect, &["restore".as_ref(), &saved, "--data".as_ref(), &data])?)
+        speed(run(
+            &connect,
+            &["backup".as_ref(), "restore".as_ref(), &saved, "--data".as_ref(), &data]
+        )?)
     );
     let plain = directory.path().join("plain");
     std::fs::write(&plain, vec![7; (KEYS * 1_000) as usize])?;

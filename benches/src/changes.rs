@@ -32,7 +32,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let directory = tempfile::tempdir_in("target")?;
     let start = |name| Cluster::start(&directory.path().join(name), 3, 1);
     let (cluster, without) = (start("with")?, start("without")?);
-    without.run(&["retention", "--time", "0"])?;
+    without.run(&["cluster", "retention", "--time", "0"])?;
     let runtime = load::client_runtime()?;
     runtime.block_on(compare([&cluster, &without], bank, time))?;
     without.stop()?;

@@ -65,7 +65,7 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     let after_tail = bytes(&node);
     // The change log dominates the state; disabling it leaves space to reclaim in every kind of
     // file.
-    cluster.run(&["retention", "--time", "0"])?;
+    cluster.run(&["cluster", "retention", "--time", "0"])?;
     let small = ThrottledWrites::start(&runtime, &client, rate);
     let begun = Instant::now();
     while bytes(&node) > BYTES_AT_REST && begun.elapsed() < RETURN_TIME_MAX {

@@ -38,8 +38,8 @@ pub fn measure() -> Result<(), Failure> {
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
     let removed: Ticket =
-        cluster.run(&["access", "add", "gone", "--role", "admin"])?.trim().parse()?;
-    cluster.run(&["access", "remove", "gone"])?;
+        cluster.run(&["auth", "add", "gone", "--role", "admin"])?.trim().parse()?;
+    cluster.run(&["auth", "remove", "gone"])?;
     let removed = removed.secret().ok_or("no secret")?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;

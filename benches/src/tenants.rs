@@ -38,11 +38,11 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     );
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
-    cluster.run(&["access", "role", "honest", "write:key-*"])?;
-    cluster.run(&["access", "role", "hostile", "read:h*", "write:h*", "call:bank"])?;
-    let honest = cluster.run(&["access", "add", "honest", "--role", "honest"])?;
+    cluster.run(&["auth", "role", "honest", "write:key-*"])?;
+    cluster.run(&["auth", "role", "hostile", "read:h*", "write:h*", "call:bank"])?;
+    let honest = cluster.run(&["auth", "add", "honest", "--role", "honest"])?;
     let hostile: Ticket =
-        cluster.run(&["access", "add", "hostile", "--role", "hostile"])?.trim().parse()?;
+        cluster.run(&["auth", "add", "hostile", "--role", "hostile"])?.trim().parse()?;
     load::client_runtime()?.block_on(async {
         let (admin, honest) = (cluster.client().await?, Client::connect(&honest).await?);
         admin.upload("bank", bank.to_vec()).await?;
@@ -56,7 +56,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
             for _ in 0..TURNS {
                 // Changing the budget clears the debt from the previous run.
                 for budget in ["1", BUDGET] {
-                    cluster.run(&["access", "change", "hostile", "--budget", budget])?;
+                    cluster.run(&["auth", "change", "hostile", "--budget", budget])?;
                 }
                 let before = rate().await?;
                 let (socket, mut lanes) = attack(&hostile, leader, in_flight, &request).await?;

@@ -36,7 +36,7 @@ tests:
           - exp_labels: {severity: ticket, shard: "3", node: "1"}
             exp_annotations:
               summary: Node 1 does not keep up with shard 3.
-              remedy: Its CPU or disk is slower than those of the others, or a function is heavy (`aspen stats`).
+              remedy: Its CPU or disk is slower than those of the others, or a function is heavy (`aspen function stats`).
       - eval_time: 2m
         alertname: AspenClockWrong
         exp_alerts:
@@ -71,7 +71,7 @@ tests:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: The followed backup lacks more than five minutes.
-              remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen retention`).
+              remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen cluster retention`).
   - interval: 1m
     input_series:
       - series: aspen_check_problems{check="replica_stalled"}

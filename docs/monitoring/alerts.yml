@@ -30,7 +30,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Node {{ $labels.node }} does not keep up with shard {{ $labels.shard }}.
-          remedy: Its CPU or disk is slower than those of the others, or a function is heavy (`aspen stats`).
+          remedy: Its CPU or disk is slower than those of the others, or a function is heavy (`aspen function stats`).
       - alert: AspenSlowDisk
         expr: histogram_quantile(0.99, rate(aspen_log_commit_duration_seconds_bucket[5m])) > 0.1
         for: 5m
@@ -50,7 +50,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The followed backup lacks more than five minutes.
-          remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen retention`).
+          remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen cluster retention`).
       - alert: AspenCheckFails
         expr: aspen_check_problems > 0
         for: 2m

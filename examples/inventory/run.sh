@@ -21,9 +21,9 @@ expect '{free: 0, reserved: 0, sold: 10}' confirm "$tag" order-5
 # The run comes after the reservation has lapsed, so nothing is left for the call after it.
 expect '{free: 5, reserved: 0, sold: 10}' restock "$tag" 5
 expect TIME reserve "$tag" order-6 5 300
-"$ASPEN" schedule "$tag" "$name" give-back "$tag" --key "{$tag}" --in 1s --every 1m
-until "$ASPEN" schedules | grep "^$tag: .* 1 runs, last returned"; do sleep 0.2; done
-"$ASPEN" unschedule "$tag"
+"$ASPEN" function schedule "$tag" "$name" give-back "$tag" --key "{$tag}" --in 1s --every 1m
+until "$ASPEN" function schedules | grep "^$tag: .* 1 runs, last returned"; do sleep 0.2; done
+"$ASPEN" function unschedule "$tag"
 expect 0 give-back "$tag"
 expect '{free: 5, reserved: 0, sold: 10}' show "$tag"
 echo 'inventory: as expected'

@@ -12,7 +12,7 @@ chmod 755 "$root"
 install -D -m 755 "$program" "$root/usr/bin/aspen"
 strip --strip-debug "$root/usr/bin/aspen"
 install -D -m 644 "$here/../../../LICENSE" "$root/usr/share/doc/aspen/copyright"
-"$program" manual "$root/usr/share/man/man1"
+"$program" debug manual "$root/usr/share/man/man1"
 gzip -9n "$root"/usr/share/man/man1/*
 complete() {
   mkdir -p "$(dirname "$root/usr/share/$2")"

@@ -27,7 +27,6 @@ pub mod calls;
 pub mod changes;
 pub mod client_gen;
 pub mod cluster;
-pub mod compile_check;
 pub mod components;
 pub mod dev;
 pub mod doctor;

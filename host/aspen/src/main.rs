@@ -4,10 +4,9 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use aspen::cli::{Cli, LogFormat};
+use aspen::cli::{LogFormat, parse};
 use aspen::commands::open_files::allow_all;
 use aspen::failure::Failure;
-use clap::Parser;
 use tokio_real as tokio;
 use tracing_subscriber::EnvFilter;
 
@@ -16,17 +15,18 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Logs Aspen's errors and, if enabled, slow requests. Excludes requests rejected by a stopping
 /// replica, iroh sockets closing at exit, and membership changes that will be retried.
-const LOG_DEFAULT: &str = "error,aspen_node::slow=warn,openraft::raft::raft_inner=off,iroh::socket=off,openraft::raft::api::management=off";
+const LOG_DEFAULT: &str = "error,aspen_node::slow=warn,openraft::raft::raft_inner=off,\
+    iroh::socket=off,openraft::raft::api::management=off";
 
 /// How long shutdown waits for blocking work. Killing a compiler process takes milliseconds, but a
 /// host name lookup can take much longer.
 const END_WAIT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
     // Nodes need many open files, and `restore` and `backup from-node` also run a node.
     allow_all();
-    if let Some(code) = cli.run_alone() {
+    if let Some(code) = cli.run_without_runtime() {
         return code;
     }
     let wanted = cli.log.clone().or_else(|| std::env::var("RUST_LOG").ok());
@@ -37,9 +37,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let has_colours = std::io::stderr().is_terminal()
+    let has_colors = std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colours);
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colors);
     let log = log.with_writer(std::io::stderr);
     match cli.log_format {
         LogFormat::Text => log.init(),

@@ -162,7 +162,7 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
         let (_, returned, refused) = call(&["tour", "t", &step.to_string()]);
         assert!(returned == result || refused.contains(&result), "{step}: {returned} {refused}");
     }
-    assert_eq!(aspen(&["access", "role", "reader", "read"]).0, Some(0));
+    assert_eq!(aspen(&["auth", "role", "reader", "read"]).0, Some(0));
     assert_eq!(call(&["tour", "t", "0"]).1, "founder admin");
     assert_eq!(aspen(&["put", "{t}", "x"]).0, Some(0));
     let (_, _, fault) = call(&["add", "{t}", "5"]);

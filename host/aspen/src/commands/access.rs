@@ -1,4 +1,4 @@
-//! `aspen access`: role-based access control.
+//! `aspen auth`: role-based access control.
 //!
 //! Guarantees that a ticket is printed on its own to standard output, so it can be redirected, and
 //! that a change is in effect when the command exits. Out of scope: authorizing requests
@@ -27,6 +27,7 @@ use self::holdings::{holdings, owner, release};
 use self::keys::{complete, new_key, rescue, ticket};
 use self::reports::{list, log, usage, who, whole_list};
 use crate::commands::values::{Limit, duration, limit, name};
+use crate::commands::{audit, quota};
 use crate::failure::Failure;
 use crate::print::{emit, say};
 
@@ -49,23 +50,23 @@ Permissions:
   Without its last part a permission is about all: `call:shop`, `read`.
 
 Examples:
-  aspen access role till call:shop:sell 'read:catalog/*'       make a role, or change it
-  aspen access add till-1 --role till --ticket till-1.ticket   make a principal with this role, \
+  aspen auth role till call:shop:sell 'read:catalog/*'       make a role, or change it
+  aspen auth add till-1 --role till --ticket till-1.ticket   make a principal with this role, \
     and its ticket
-  aspen access scope shop 'shop/*' 'catalog/*'                 functions of `shop` touch no other \
+  aspen auth scope shop 'shop/*' 'catalog/*'                 functions of `shop` touch no other \
     keys
-  aspen access budget 'reports/*' 200                          each node does 200 units a second \
+  aspen auth budget 'reports/*' 200                          each node does 200 units a second \
     for these keys
-  aspen access invite n4 --ticket n4.ticket                    a ticket for one `aspen node --join`
-  aspen access who write:catalog/7                             who may do this?
-  aspen access rotate till-1 --ticket new.ticket               a new key; the old one is valid for \
+  aspen auth invite n4 --ticket n4.ticket                    a ticket for one `aspen node --join`
+  aspen auth who write:catalog/7                             who may do this?
+  aspen auth rotate till-1 --ticket new.ticket               a new key; the old one is valid for \
     a day
-  aspen access holdings                                        sessions, leases and schedules of \
+  aspen auth holdings                                        sessions, leases and schedules of \
     each principal
-  aspen access remove till-1                                   no node serves it when the command \
+  aspen auth remove till-1                                   no node serves it when the command \
     ends";
 
-/// `aspen access`
+/// `aspen auth`
 #[derive(Debug, Args)]
 #[command(after_help = ACCESS_HELP)]
 pub struct Access {
@@ -123,7 +124,7 @@ pub enum AccessCommand {
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
         expires: Duration,
         /// Admit only the node with this public key, printed by
-        /// `aspen access new-key DATA/node.key` on its machine.
+        /// `aspen auth new-key DATA/node.key` on its machine.
         #[arg(long, value_name = "KEY")]
         node_key: Option<PeerId>,
         /// Write the ticket to this new file, which only its owner can read, instead of printing
@@ -185,6 +186,10 @@ pub enum AccessCommand {
         #[arg(value_parser = |text: &str| limit(text, "any", units))]
         units: Limit<u32>,
     },
+    /// Limit the keys and bytes stored under a prefix, or show quota usage.
+    Quota(quota::Quota),
+    /// Print the audit log of cluster changes and denied requests.
+    Audit(audit::Audit),
     /// Print the principals that have a permission. The tickets of nodes are not listed: they
     /// have `admin`.
     Who {
@@ -218,7 +223,7 @@ pub enum AccessCommand {
     },
 }
 
-/// `aspen access rotate`
+/// `aspen auth rotate`
 #[derive(Debug, Args)]
 pub struct Rotate {
     /// The name of the principal.
@@ -258,7 +263,7 @@ fn units(text: &str) -> Result<u32, String> {
 
 impl Access {
     /// Runs an action that needs no cluster; returns `None` for all others.
-    pub fn run_alone(&self) -> Option<Result<(), Failure>> {
+    pub fn run_offline(&self) -> Option<Result<(), Failure>> {
         let (field, made) = match self.command.as_ref()? {
             AccessCommand::NewKey { file } => ("key", new_key(file)),
             AccessCommand::Complete { ticket, key_file } => ("ticket", complete(ticket, key_file)),
@@ -269,8 +274,12 @@ impl Access {
     }
 }
 
-/// Runs `aspen access`.
-pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
+/// Runs `aspen auth`.
+pub async fn run(
+    client: &Client,
+    options: &Access,
+    limit: Option<Duration>,
+) -> Result<(), Failure> {
     let Some(command) = &options.command else { return list(client, options.json).await };
     let json = options.json;
     let change = async |client, wanted: AccessChange| {
@@ -322,6 +331,8 @@ pub async fn run(client: &Client, options: &Access) -> Result<(), Failure> {
         }
         AccessCommand::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
         AccessCommand::Rotate(options) => rotate(client, options, json).await,
+        AccessCommand::Quota(options) => quota::run(client, options).await,
+        AccessCommand::Audit(options) => audit::run(client, options, limit).await,
         AccessCommand::Holdings => holdings(client, json).await,
         AccessCommand::Release { principal, leases } => {
             release(client, *principal, *leases, json).await

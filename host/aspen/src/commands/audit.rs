@@ -1,4 +1,4 @@
-//! `aspen audit`: cluster changes and denied requests, and who made them.
+//! `aspen auth audit`: cluster changes and denied requests, and who made them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,15 +19,15 @@ Kinds:
   unauthenticated  an unknown key tried to connect
 
 Examples:
-  aspen audit --since 1h --kind denial
-  aspen audit --follow --json >> audit.jsonl     keep more than the cluster does
+  aspen auth audit --since 1h --kind denial
+  aspen auth audit --follow --json >> audit.jsonl     keep more than the cluster does
   aspen watch _aspen/audit/change/               the same events as keys, for scans, watches and \
     consumers";
 
 /// The polling interval for new events.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// `aspen audit`
+/// `aspen auth audit`
 #[derive(Debug, Args)]
 #[command(after_help = AUDIT_HELP)]
 pub struct Audit {
@@ -50,7 +50,7 @@ fn kind(text: &str) -> Result<AuditKind, &'static str> {
     found.ok_or("expected change, deploy, denial or unauthenticated")
 }
 
-/// Runs `aspen audit`.
+/// Runs `aspen auth audit`.
 pub async fn run(client: &Client, options: &Audit, limit: Option<Duration>) -> Result<(), Failure> {
     match limit.filter(|_| options.follow) {
         Some(limit) => {
@@ -62,7 +62,7 @@ pub async fn run(client: &Client, options: &Audit, limit: Option<Duration>) -> R
 
 async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
     if client.access().await?.0 == 0 {
-        eprintln!("aspen: the audit log begins with the access list: see `aspen access --help`");
+        eprintln!("aspen: the audit log begins with the access list: see `aspen auth --help`");
     }
     let kinds = if options.kinds.is_empty() { &AuditKind::ALL[..] } else { &options.kinds };
     let mut last: BTreeMap<AuditKind, u64> = kinds.iter().map(|kind| (*kind, 0)).collect();

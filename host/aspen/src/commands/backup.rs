@@ -14,6 +14,7 @@ use serde_json::json;
 use crate::commands::backup_bar::Bar;
 use crate::commands::from_node::FromNode;
 use crate::commands::metrics::must_be_free;
+use crate::commands::restore::Restore;
 use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
@@ -33,7 +34,7 @@ Examples:
   aspen backup follow /backup/all --keep 7d          continuous: point-in-time recovery for the \
     last week
   aspen backup check /backup/all                     reads all of it and compares the checksums
-  aspen restore /backup/all --to 5m --data n1        makes a new cluster as of five minutes ago; \
+  aspen backup restore /backup/all --to 5m --data n1        makes a new cluster as of five minutes ago; \
     start it with:
                                                      aspen node --data n1";
 
@@ -80,6 +81,8 @@ pub struct Encryption {
 pub enum BackupCommand {
     /// Run a continuous backup for point-in-time recovery, a few seconds behind the cluster.
     Follow(Follow),
+    /// Create a new cluster from a backup.
+    Restore(Restore),
     /// Recover from the loss of a quorum: make a backup from the data directories that are left.
     FromNode(FromNode),
     /// Check that a backup restores: read every file, and look for missing ones. Needs no cluster.
@@ -121,7 +124,7 @@ pub struct Check {
     /// The directory of the backup.
     pub directory: PathBuf,
     /// Check only this point in time and print its records hash, for comparison with
-    /// `aspen verify --records --at`.
+    /// `aspen cluster verify --records --at`.
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub at: Option<u64>,
     /// The file with the secret key of an encrypted backup.

@@ -18,7 +18,7 @@ const ARGUMENTS_HELP: &str = r#"Arguments and results:
   Any other value is WAVE, in which strings stand in double quotes:
     7  -7  1.5  true  'x'  [1, 2]  (1, "two")  {name: "Ada", age: 36}  some(7)  none  ok("x")  err
     enum and variant: red  low(3)      flags: {read, write}      list<u8>: "text\x00" or [1, 2]
-  `aspen describe NAME` shows the types."#;
+  `aspen function describe NAME` shows the types."#;
 
 /// `aspen call`
 #[derive(Debug, Args)]
@@ -36,10 +36,10 @@ pub struct Call {
     pub key: Key,
     /// Allow access to keys on any shard. This is slower because it uses a cross-shard transaction.
     #[arg(long)]
-    pub across: bool,
+    pub cross_shard: bool,
     /// Print the result, the keys and versions read, the writes and the log lines without
     /// committing.
-    #[arg(long, conflicts_with = "across")]
+    #[arg(long, conflicts_with = "cross_shard")]
     pub dry_run: bool,
     /// Print result, fuel and revision as JSON.
     #[arg(long)]
@@ -78,13 +78,13 @@ pub struct Query {
 
 /// Calls a function, or tries it with `--dry-run`.
 pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
-    let Call { name, function, args, key, across, json, dry_run: is_dry } = options;
+    let Call { name, function, args, key, cross_shard, json, dry_run: is_dry } = options;
     if *is_dry {
         return dry_run(client, options).await;
     }
     let (name, args) = parse(client, RunMode::Call, name, function, args).await?;
     let key = key.as_bytes();
-    let reply = match across {
+    let reply = match cross_shard {
         true => client.call_across(&name, function, key, &args).await?,
         false => client.call(&name, function, key, &args).await?,
     };

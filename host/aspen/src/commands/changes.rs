@@ -56,9 +56,9 @@ pub struct Watch {
 
 const VERSIONS_HELP: &str = "\
 Examples:
-  aspen versions order/7   each change of the key, with its time and its cause";
+  aspen data versions order/7   each change of the key, with its time and its cause";
 
-/// `aspen versions`
+/// `aspen data versions`
 #[derive(Debug, Args)]
 #[command(after_help = VERSIONS_HELP)]
 pub struct Versions {
@@ -72,10 +72,10 @@ pub struct Versions {
 
 const RETAIN_HELP: &str = "\
 Examples:
-  aspen retention                         the changes that each shard keeps
-  aspen retention --time 6h --size 1GiB   keep more";
+  aspen cluster retention                         the changes that each shard keeps
+  aspen cluster retention --time 6h --size 1GiB   keep more";
 
-/// `aspen retention`
+/// `aspen cluster retention`
 #[derive(Debug, Args)]
 #[command(after_help = RETAIN_HELP)]
 pub struct Retain {

@@ -1,10 +1,10 @@
-//! `aspen doctor` without a directory: runs the `aspen status` checks and a backup check, and
+//! `aspen cluster doctor` without a directory: runs the `aspen status` checks and a backup check, and
 //! prints advice.
 //!
 //! ```text
 //! n2 is up to 52000 entries behind on s0 to s3: its disk or its network is slow
 //!
-//! advice: every ticket may do everything: see `aspen access --help`
+//! advice: every ticket may do everything: see `aspen auth --help`
 //! ```
 //!
 //! Guarantees exit code 1 if there is a current problem. Advice about potential problems does not
@@ -99,7 +99,7 @@ fn paused_line(kind: &str, found: Result<Vec<String>, RequestError>) -> Option<S
         let more = paused.split_off(NAMES_MAX).len();
         paused.push(format!("{more} more"));
     }
-    Some(format!("paused {kind}: {}: `aspen unpause` resumes them", paused.join(", ")))
+    Some(format!("paused {kind}: {}: `aspen cluster unpause` resumes them", paused.join(", ")))
 }
 
 /// Reports a problem unless the backup belongs to this cluster and is restorable and recent. For an
@@ -150,7 +150,7 @@ fn versions(nodes: &[&NodeMetrics]) -> Option<String> {
 /// Returns advice about clients that have unrestricted access or are about to expire.
 fn principals(epoch: u64, list: &AccessList, now: Timestamp) -> Vec<String> {
     if epoch == 0 {
-        return vec!["every ticket may do everything: see `aspen access --help`".into()];
+        return vec!["every ticket may do everything: see `aspen auth --help`".into()];
     }
     let ends_soon = |until: Timestamp| until > now && until.get() - now.get() < ENDS_SOON_MS;
     // An invitation's expiry does not affect the node that joined with it.
@@ -163,7 +163,7 @@ fn principals(epoch: u64, list: &AccessList, now: Timestamp) -> Vec<String> {
     };
     let ending = list.principals.iter().filter_map(|(name, held)| {
         let until = held.until.filter(|until| ends_soon(*until) && !is_invitation(held))?;
-        let remedy = format!("`aspen access change {name} --expires 30d`");
+        let remedy = format!("`aspen auth change {name} --expires 30d`");
         Some(format!("{name} may do nothing from {} on: {remedy}", time(until)))
     });
     ending.collect()
@@ -208,7 +208,7 @@ mod tests {
         let line =
             |count: u32| paused_line("schedules", Ok((0..count).map(|n| n.to_string()).collect()));
         assert_eq!(line(0), None);
-        assert!(line(7).unwrap().contains(": 0, 1, 2, 3, 4, 2 more: `aspen unpause`"));
+        assert!(line(7).unwrap().contains(": 0, 1, 2, 3, 4, 2 more: `aspen cluster unpause`"));
     }
 
     #[test]

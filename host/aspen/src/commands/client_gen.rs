@@ -1,4 +1,4 @@
-//! `aspen client-gen`: generates a typed client for a component.
+//! `aspen function client-gen`: generates a typed client for a component.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::print::print_bytes;
 use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 
-/// `aspen client-gen`
+/// `aspen function client-gen`
 #[derive(Debug, Args)]
 pub struct ClientGen {
     /// A component (bank.wasm), WIT file, WIT directory or crate directory. Only WIT preserves

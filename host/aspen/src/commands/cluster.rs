@@ -16,6 +16,7 @@ use clap::Subcommand;
 use serde_json::{Value as Json, json};
 
 use crate::commands::values::{node_number, shard_number};
+use crate::commands::{changes, checkup, doctor, metrics, restore, verify};
 use crate::failure::Failure;
 use crate::print::{emit, say, size};
 
@@ -24,7 +25,7 @@ const BOOTSTRAP_TICKET: &str = "the directory of the bootstrap node has the clus
     docs/security.md";
 
 const NODE_SCHEDULES: &str = "schedules that were created with this node's ticket will pause: \
-    check `aspen schedules`, and create them again";
+    check `aspen function schedules`, and create them again";
 
 /// `aspen cluster`
 #[derive(Debug, Subcommand)]
@@ -44,6 +45,18 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
+    /// Diagnose the cluster or a stopped node's directory, and suggest fixes.
+    Doctor(doctor::Doctor),
+    /// Compare the full state of all replicas.
+    ///
+    /// Exits with 1 if a replica differs or is corrupt, or with 3 if one is unreachable.
+    Verify(verify::Verify),
+    /// Print the metrics of all nodes in Prometheus format.
+    Metrics(metrics::Metrics),
+    /// Show or set how long changes are retained for watches and historical reads.
+    Retention(changes::Retain),
+    /// Resume a restored cluster's schedules and consumers.
+    Unpause(restore::Unpause),
     /// Add a node before it starts; `aspen node --join` does this automatically.
     AddNode {
         /// The node's key and address, `hex@host:port`.
@@ -115,6 +128,11 @@ const SHARDS_SHOWN: usize = 16;
 /// Runs one of the commands.
 pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
     match command {
+        Cluster::Doctor(options) => checkup::run(client, options).await,
+        Cluster::Verify(options) => verify::run(client, options).await,
+        Cluster::Metrics(options) => metrics::run(client, options).await,
+        Cluster::Retention(options) => changes::retention(client, options).await,
+        Cluster::Unpause(options) => restore::unpause(client, options).await,
         Cluster::Members { json } => members(client, *json).await,
         Cluster::Status { shards, json } => status(client, *shards, *json).await,
         Cluster::AddNode { address, json } => add(client, address, *json).await,

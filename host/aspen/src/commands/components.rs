@@ -32,7 +32,7 @@ pub struct Upload {
     pub json: bool,
 }
 
-/// `aspen functions`
+/// `aspen function list`
 #[derive(Debug, Args)]
 pub struct Functions {
     /// Print as JSON.
@@ -40,7 +40,7 @@ pub struct Functions {
     pub json: bool,
 }
 
-/// `aspen history`
+/// `aspen function history`
 #[derive(Debug, Args)]
 pub struct History {
     /// The alias under which the components were uploaded.
@@ -50,7 +50,7 @@ pub struct History {
     pub json: bool,
 }
 
-/// `aspen alias`
+/// `aspen function alias`
 #[derive(Debug, Args)]
 pub struct Alias {
     /// A new or existing alias.
@@ -66,7 +66,7 @@ pub struct Alias {
     pub json: bool,
 }
 
-/// `aspen rollback`
+/// `aspen function rollback`
 #[derive(Debug, Args)]
 pub struct Rollback {
     /// The alias to roll back.
@@ -79,7 +79,7 @@ pub struct Rollback {
     pub json: bool,
 }
 
-/// `aspen canary`
+/// `aspen function canary`
 #[derive(Debug, Args)]
 pub struct Canary {
     /// The alias whose calls are split with the canary.
@@ -103,7 +103,7 @@ pub struct Canary {
     pub json: bool,
 }
 
-/// `aspen remove`
+/// `aspen function remove`
 #[derive(Debug, Args)]
 pub struct Remove {
     /// The alias to remove, with its history.
@@ -113,7 +113,7 @@ pub struct Remove {
     pub json: bool,
 }
 
-/// `aspen describe`
+/// `aspen function describe`
 #[derive(Debug, Args)]
 pub struct Describe {
     /// The component's alias, or sha256: followed by a hash or hash prefix.
@@ -229,7 +229,7 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
     let Some(component) = found else {
         let message = match wanted {
             None => format!("{name} was never anything else"),
-            Some(start) => format!("{name} was never {start}; see: aspen history {name}"),
+            Some(start) => format!("{name} was never {start}; see: aspen function history {name}"),
         };
         return Err(Failure::NotFound { message });
     };

@@ -95,7 +95,7 @@ pub fn read_ticket(connect: &str) -> Result<Ticket, Failure> {
     ticket.map_err(|error| Failure::Usage { message: format!("bad ticket: {error}") })
 }
 
-/// Reads a secret key that `aspen access new-key` made.
+/// Reads a secret key that `aspen auth new-key` made.
 pub fn read_secret(file: &Path) -> Result<Secret, Failure> {
     if !file.exists() {
         return Err(Failure::NotFound { message: format!("not found: {}", file.display()) });

@@ -1,4 +1,4 @@
-//! `aspen doctor`: checks a stopped node's directory. For the cluster check, see `checkup.rs`.
+//! `aspen cluster doctor`: checks a stopped node's directory. For the cluster check, see `checkup.rs`.
 //!
 //! ```text
 //! shard        log entries      state   snapshot
@@ -17,7 +17,7 @@ use crate::commands::values::now;
 use crate::failure::Failure;
 use crate::print::{emit, say, size, time};
 
-/// `aspen doctor`
+/// `aspen cluster doctor`
 #[derive(Debug, Args)]
 pub struct Doctor {
     /// A stopped node's directory [default: check all nodes of the running cluster]

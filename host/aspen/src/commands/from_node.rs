@@ -25,7 +25,7 @@ each shard is taken from the node that has most of it. The directories are only 
 Examples:
   aspen backup from-node n1 n2 n3 --dry-run    how far each node has each shard
   aspen backup from-node n1 n2 n3 rescued      the backup, and a report of what may be lost
-  aspen restore rescued --data new             the first node of the new cluster";
+  aspen backup restore rescued --data new             the first node of the new cluster";
 
 /// Maximum in-doubt transactions listed individually.
 const DOUBTS_LISTED_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! `aspen import`: loads the output of `aspen export`.
+//! `aspen data import`: loads the output of `aspen data export`.
 //!
 //! Guarantees that lines are applied in order and that all lines before a malformed one are
 //! written. Each batch is one transaction per shard, which is accepted or rejected as a whole. Out
@@ -31,21 +31,21 @@ use aspen_server::join::init_filled;
 
 const IMPORT_HELP: &str = "\
 Examples:
-  aspen export > keys.json                                 everything as of one moment, a line for \
+  aspen data export > keys.json                                 everything as of one moment, a line for \
     each key
-  aspen import keys.json                                   the same keys and values, here or in \
+  aspen data import keys.json                                   the same keys and values, here or in \
     another cluster
-  aspen import keys.json --data n1                         a new cluster, which starts only if it \
+  aspen data import keys.json --data n1                         a new cluster, which starts only if it \
     has every line
-  echo '{\"key\": \"a\", \"value\": \"1\"}' | aspen import -
-  aspen import table.csv                                   a table with the columns key and value, \
+  echo '{\"key\": \"a\", \"value\": \"1\"}' | aspen data import -
+  aspen data import table.csv                                   a table with the columns key and value, \
     as of export --csv
 
 A line has `key` and `value`: text, or bytes as {\"hex\": \"00ff\"}. Other members are left out: \
     versions, revisions and
 leases are new. `aspen backup` keeps them.";
 
-/// `aspen import`
+/// `aspen data import`
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT_HELP)]
 pub struct Import {

@@ -129,10 +129,10 @@ pub struct Scan {
     pub csv: bool,
 }
 
-/// `aspen export`
+/// `aspen data export`
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  aspen export order/ > orders.json     `aspen import orders.json` \
+    after_help = "Example:\n  aspen data export order/ > orders.json     `aspen data import orders.json` \
         reads the file"
 )]
 pub struct Export {
@@ -333,7 +333,7 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
         }
     };
     if exported.is_err() {
-        // This is neither JSON nor a row of two columns, so `aspen import` fails on it.
+        // This is neither JSON nor a row of two columns, so `aspen data import` fails on it.
         let _ = crate::print::say(INCOMPLETE_EXPORT);
     }
     exported

@@ -1,4 +1,4 @@
-//! `aspen logs` and `aspen stats`: call logs and per-function statistics.
+//! `aspen function logs` and `aspen function stats`: call logs and per-function statistics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::commands::names;
 use crate::failure::Failure;
 use crate::print::{print_on, say, time as print_time};
 
-/// `aspen logs`
+/// `aspen function logs`
 #[derive(Debug, Args)]
 pub struct Logs {
     /// Show only calls to this component: an alias, or sha256: followed by a hash or hash prefix.
@@ -30,7 +30,7 @@ pub struct Logs {
     pub json: bool,
 }
 
-/// `aspen stats`
+/// `aspen function stats`
 #[derive(Debug, Args)]
 pub struct Stats {
     /// Show only this component: an alias, or sha256: followed by a hash or hash prefix.

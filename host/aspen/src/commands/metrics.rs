@@ -1,4 +1,4 @@
-//! `aspen metrics`, and the file that a node keeps for its machine's collector.
+//! `aspen cluster metrics`, and the file that a node keeps for its machine's collector.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use aspen_server::metrics::{Format, replace_file, text_of};
 /// How often a node rewrites its file. Monitoring systems scrape at most every 15 seconds.
 const FILE_EVERY: Duration = Duration::from_secs(10);
 
-/// `aspen metrics`
+/// `aspen cluster metrics`
 #[derive(Debug, Args)]
 pub struct Metrics {
     /// Print OpenMetrics 1.0 instead of the text format 0.0.4, which `promtool` and the textfile

@@ -1,4 +1,4 @@
-//! `aspen quota`: bounds on the keys and bytes that are stored under a prefix.
+//! `aspen auth quota`: bounds on the keys and bytes that are stored under a prefix.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ A write above a quota is refused, whoever makes it; a write that frees space alw
 lie on one shard. Other keys lie on all shards, and each shard has an equal share of the limit.
 
 Examples:
-  aspen quota '{acme}/*' --keys 100000 --size 1GiB     set a quota; keys that exist are counted
-  aspen quota                                          all quotas and their use
-  aspen quota '{acme}/*' --remove";
+  aspen auth quota '{acme}/*' --keys 100000 --size 1GiB     set a quota; keys that exist are counted
+  aspen auth quota                                          all quotas and their use
+  aspen auth quota '{acme}/*' --remove";
 
 /// The interval for polling a count.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// `aspen quota`
+/// `aspen auth quota`
 #[derive(Debug, Args)]
 #[command(after_help = QUOTA_HELP)]
 pub struct Quota {
@@ -51,13 +51,13 @@ fn prefix(text: &str) -> Result<Pattern, String> {
     is_prefix.then_some(pattern).ok_or_else(|| format!("a prefix ends with *: write '{text}*'"))
 }
 
-/// Runs `aspen quota`.
+/// Runs `aspen auth quota`.
 pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
     let Quota { prefix, keys, size, remove, json } = options;
     let Some(prefix) = prefix else {
         let all = client.quotas().await?;
         if all.is_empty() && !json {
-            say("no quotas: `aspen quota 'PREFIX*' --size 1GiB` sets one")?;
+            say("no quotas: `aspen auth quota 'PREFIX*' --size 1GiB` sets one")?;
         }
         return all.iter().try_for_each(|quota| show(quota, *json));
     };

@@ -1,4 +1,4 @@
-//! `aspen replay`: replays an entry from a stopped node's log.
+//! `aspen debug replay`: replays an entry from a stopped node's log.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ use crate::commands::values::shard_number;
 use crate::failure::Failure;
 use crate::print::{say, time as print_time, vals};
 
-/// `aspen replay`
+/// `aspen debug replay`
 #[derive(Debug, Args)]
 pub struct Replay {
     /// The shard's number, as `logs` prints it: s3.

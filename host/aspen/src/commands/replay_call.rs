@@ -1,4 +1,4 @@
-//! `aspen dry-run`: replays past calls against another component without side effects.
+//! `aspen function replay`: replays past calls against another component without side effects.
 
 use std::collections::BTreeSet;
 
@@ -19,17 +19,17 @@ use crate::print::{say, vals};
 const DRY_RUN_HELP: &str = "\
 Examples:
   aspen upload new.wasm --name bank-next                   beside the component that serves
-  aspen dry-run bank --component bank-next --since 10m     what would it have done in the last ten \
+  aspen function replay bank --component bank-next --since 10m     what would it have done in the last ten \
     minutes?
-  aspen alias bank bank-next                               only then let it serve
+  aspen function alias bank bank-next                               only then let it serve
 
 The change log has calls that wrote something, with arguments of up to 256 bytes: `aspen \
-    retention` shows for how long. Each
+    cluster retention` shows for how long. Each
 runs on the keys as they were before it, by its caller and at its time, with another seed and the \
     roles of now. Runs of
 schedules and calls across shards are left out.";
 
-/// `aspen dry-run`
+/// `aspen function replay`
 #[derive(Debug, Args)]
 #[command(after_help = DRY_RUN_HELP)]
 pub struct DryRun {

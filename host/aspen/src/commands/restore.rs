@@ -1,4 +1,4 @@
-//! `aspen restore` and `aspen unpause`: create a cluster from a backup, and resume its schedules
+//! `aspen backup restore` and `aspen cluster unpause`: create a cluster from a backup, and resume its schedules
 //! and consumers.
 
 use std::path::PathBuf;
@@ -29,10 +29,10 @@ moment. The command prints the keys that these changes wrote, and leaves such a 
     Removed keys leave no trace.
 
 Examples:
-  aspen unpause                            schedules, and consumers that missed no changes
-  aspen unpause --skip --json > missed     all consumers; deal with the printed keys yourself";
+  aspen cluster unpause                            schedules, and consumers that missed no changes
+  aspen cluster unpause --skip --json > missed     all consumers; deal with the printed keys yourself";
 
-/// `aspen restore`
+/// `aspen backup restore`
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Restore {
@@ -55,7 +55,7 @@ pub struct Restore {
     /// Replicas per shard (1, 3 or 5), limited by the node count.
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
-    /// Pause schedules until `aspen unpause`; use this when testing a backup. Consumers are always
+    /// Pause schedules until `aspen cluster unpause`; use this when testing a backup. Consumers are always
     /// paused, as are schedules in a cluster with an access list.
     #[arg(long)]
     pub paused: bool,
@@ -64,7 +64,7 @@ pub struct Restore {
     pub json: bool,
 }
 
-/// `aspen unpause`
+/// `aspen cluster unpause`
 #[derive(Debug, Args)]
 #[command(after_help = UNPAUSE_HELP)]
 pub struct Unpause {
@@ -118,7 +118,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         eprintln!("start the cluster: aspen node --data {}", data.display());
         print_credentials(&policy);
         eprintln!(
-            "{}consumers wait for `aspen unpause`",
+            "{}consumers wait for `aspen cluster unpause`",
             if paused { "schedules and " } else { "" }
         );
     }
@@ -132,7 +132,7 @@ fn print_credentials(policy: &Policy) {
     }
     eprintln!(
         "the access policy is restored, and the new ticket is its administrator, founder; other \
-         principals need new credentials; review `aspen schedules` before you resume them"
+         principals need new credentials; review `aspen function schedules` before you resume them"
     );
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for (name, PrincipalPolicy { roles, until, budget }) in &policy.principals {
@@ -143,7 +143,7 @@ fn print_credentials(policy: &Policy) {
             let mut options: Vec<_> = roles.iter().map(|role| format!("--role {role}")).collect();
             options.extend(budget.map(|units| format!("--budget {units}")));
             options.extend(left.map(|seconds| format!("--expires {seconds}s")));
-            eprintln!("  aspen access add {name} {}", options.join(" "));
+            eprintln!("  aspen auth add {name} {}", options.join(" "));
         }
     }
 }
@@ -177,7 +177,7 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
         );
     }
     let message = format!(
-        "still paused: {}; deal with the missed keys, then run `aspen unpause --skip`",
+        "still paused: {}; deal with the missed keys, then run `aspen cluster unpause --skip`",
         left.join(", ")
     );
     if left.is_empty() { Ok(()) } else { Err(Failure::Refused { message }) }

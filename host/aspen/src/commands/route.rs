@@ -1,4 +1,4 @@
-//! `aspen route`: shows where a key is stored.
+//! `aspen debug route`: shows where a key is stored.
 
 use aspen_client::{Client, Key};
 use aspen_core::key::escape;
@@ -10,7 +10,7 @@ use crate::commands::values::key;
 use crate::failure::Failure;
 use crate::print::{bytes_json, say};
 
-/// `aspen route`
+/// `aspen debug route`
 #[derive(Debug, Args)]
 pub struct Route {
     /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.

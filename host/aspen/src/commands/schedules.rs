@@ -1,4 +1,4 @@
-//! `aspen schedule`, `schedules` and `unschedule`: scheduled function calls.
+//! `aspen function schedule`, `schedules` and `unschedule`: scheduled function calls.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::print::{bytes_json, emit, say, time as print_time, vals};
 use crate::txn_print::print_ms;
 
-/// `aspen schedule`
+/// `aspen function schedule`
 #[derive(Debug, Args)]
 pub struct Schedule {
     /// The schedule's name. Replaces any schedule with this name on the key's shard.
@@ -43,7 +43,7 @@ pub struct Schedule {
     pub json: bool,
 }
 
-/// `aspen schedules`
+/// `aspen function schedules`
 #[derive(Debug, Args)]
 pub struct Schedules {
     /// Print as JSON.
@@ -51,7 +51,7 @@ pub struct Schedules {
     pub json: bool,
 }
 
-/// `aspen unschedule`
+/// `aspen function unschedule`
 #[derive(Debug, Args)]
 pub struct Unschedule {
     /// The schedule's name.
@@ -109,7 +109,11 @@ fn row(name: &Name, schedule: &aspen_client::Schedule) -> String {
         format!(", last {ended}{why} {}", print_time(last.time))
     });
     let args = arguments(&call.args);
-    let due = if schedule.is_paused() { "after `aspen unpause`".into() } else { print_time(*due) };
+    let due = if schedule.is_paused() {
+        "after `aspen cluster unpause`".into()
+    } else {
+        print_time(*due)
+    };
     let last = last.unwrap_or_default();
     format!(
         "{name}: {component} {function}({args}) at {key}, {every}, next {due}, {runs} runs{last}"

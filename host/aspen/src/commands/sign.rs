@@ -1,4 +1,4 @@
-//! `aspen sign` and the signature file format.
+//! `aspen function sign` and the signature file format.
 //!
 //! The file is JSON with `name` and the hex fields `component` (SHA-256), `publisher` (public key)
 //! and `signature`. Out of scope: verification, which the nodes perform.
@@ -18,14 +18,14 @@ use crate::print::emit;
 
 const SIGN_HELP: &str = "\
 Examples:
-  aspen access new-key release.key                          the publisher: prints the public key
-  aspen access role release sign:shop                       an administrator: shop demands a \
+  aspen auth new-key release.key                          the publisher: prints the public key
+  aspen auth role release sign:shop                       an administrator: shop demands a \
     signature from now on
-  aspen access add ci --role release --key PUBLIC_KEY
-  aspen sign shop.wasm --name shop --key-file release.key   the publisher: writes shop.wasm.sig
+  aspen auth add ci --role release --key PUBLIC_KEY
+  aspen function sign shop.wasm --name shop --key-file release.key   the publisher: writes shop.wasm.sig
   aspen upload shop.wasm --name shop --signature shop.wasm.sig";
 
-/// `aspen sign`
+/// `aspen function sign`
 #[derive(Debug, Args)]
 #[command(after_help = SIGN_HELP)]
 pub struct Sign {
@@ -34,7 +34,7 @@ pub struct Sign {
     /// The alias under which the component may run.
     #[arg(long, value_parser = name)]
     pub name: Name,
-    /// The publisher's secret key, from `aspen access new-key`.
+    /// The publisher's secret key, from `aspen auth new-key`.
     #[arg(long, value_name = "FILE")]
     pub key_file: PathBuf,
     /// The file for the signature [default: the component's, with .sig added]
@@ -48,7 +48,7 @@ pub struct Sign {
 /// The option shared by commands that point an alias to a component.
 #[derive(Debug, Args)]
 pub struct SignatureOption {
-    /// A signature from `aspen sign`, if the alias requires one. The cluster stores the signature.
+    /// A signature from `aspen function sign`, if the alias requires one. The cluster stores the signature.
     #[arg(long, value_name = "FILE")]
     pub signature: Option<PathBuf>,
 }
@@ -91,7 +91,8 @@ impl SignatureOption {
     ) -> Result<(), Failure> {
         let Some(path) = &self.signature else { return Ok(()) };
         let found = parse(&read_file(path)?);
-        let (signed, signature) = found.ok_or_else(|| refused(path, "no file of `aspen sign`"))?;
+        let (signed, signature) =
+            found.ok_or_else(|| refused(path, "no file of `aspen function sign`"))?;
         if signed != name {
             return Err(refused(path, format!("signed for the name {signed}, not for {name}")));
         }

@@ -193,7 +193,7 @@ fn print_horizon(logs: &[(ShardId, ChangeLogStatus)]) -> Result<(), Failure> {
     let since = pruned.map(|(_, log)| log.horizon_time).max().map_or("the beginning".into(), time);
     match logs.iter().all(|(_, log)| log.retention.is_on()) {
         true => say(&format!("\nchanges are kept since {since}")),
-        false => say("\nchanges are not kept: see aspen retention"),
+        false => say("\nchanges are not kept: see aspen cluster retention"),
     }
 }
 

@@ -45,7 +45,7 @@ const NOTES_MAX: usize = 200;
 pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         let message =
-            "this needs a terminal: `aspen status --watch` and `aspen metrics` print lines";
+            "this needs a terminal: `aspen status --watch` and `aspen cluster metrics` print lines";
         return Err(Failure::Usage { message: message.into() });
     }
     let first = look(client).await?;

@@ -1,4 +1,4 @@
-//! `aspen verify`: comparing the whole state of all replicas.
+//! `aspen cluster verify`: comparing the whole state of all replicas.
 //!
 //! ```text
 //! shard   entry       keys       size  hash              replicas
@@ -23,7 +23,7 @@ use crate::failure::Failure;
 use crate::print::{say, size};
 use aspen_backup::RecordsHash;
 
-/// `aspen verify`
+/// `aspen cluster verify`
 #[derive(Debug, Args)]
 pub struct Verify {
     /// Verify this shard only [default: all, one after the other]

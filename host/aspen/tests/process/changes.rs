@@ -96,7 +96,7 @@ fn process_history_of_a_key_is_read_until_it_is_forgotten() {
     node.ok(&["put", "a", "2", "--ttl", "1h"]);
     node.ok(&["txn", "expire a never"]);
     node.ok(&["delete", "a"]);
-    let versions = node.ok(&["versions", "a"]);
+    let versions = node.ok(&["data", "versions", "a"]);
     let want = [
         "s0 r1 version 1: 1, by client ",
         "s0 r2 version 2: 2, by client ",
@@ -118,7 +118,7 @@ fn process_history_of_a_key_is_read_until_it_is_forgotten() {
     let (code, _, errors) = node.run(&["get", "a", "--at", "2999-01-01T00:00:00Z"]);
     assert!(code == 1 && errors.contains("is in the future"), "{errors}");
     node.fails("scan --at r99", 1, "s0 is at r4, and was never at r99");
-    assert_eq!(node.run(&["versions", "never"]).0, 4);
+    assert_eq!(node.run(&["data", "versions", "never"]).0, 4);
     drops_history(&node);
 }
 
@@ -130,25 +130,28 @@ fn drops_history(node: &Node) {
     };
     assert!(node.does("status").contains("changes are kept since the beginning"));
     assert_eq!(horizon().0, Some(0));
-    let kept = node.ok(&["retention"]);
+    let kept = node.ok(&["cluster", "retention"]);
     assert!(kept.starts_with("s0  keeps 1h and at most 67 MB"), "{kept}");
-    assert_eq!(node.ok(&["retention", "--time", "0"]), "s0  keeps no changes");
+    assert_eq!(node.ok(&["cluster", "retention", "--time", "0"]), "s0  keeps no changes");
     assert!(node.does("status").contains("changes are not kept"));
     assert_eq!(horizon(), (None, None));
-    let off = "aspen: the change log is off: `aspen retention --time 1h` turns it on";
-    for line in ["get a --at r1", "scan --at r1", "versions a", "watch", "watch --cuts"] {
+    let off = "aspen: the change log is off: `aspen cluster retention --time 1h` turns it on";
+    for line in ["get a --at r1", "scan --at r1", "data versions a", "watch", "watch --cuts"] {
         node.fails(line, 1, off);
     }
-    assert_eq!(node.ok(&["retention", "--time", "0", "--size", "0"]), "s0  keeps no changes");
-    let on = node.ok(&["retention", "--time", "1h"]);
+    assert_eq!(
+        node.ok(&["cluster", "retention", "--time", "0", "--size", "0"]),
+        "s0  keeps no changes"
+    );
+    let on = node.ok(&["cluster", "retention", "--time", "1h"]);
     assert!(on.starts_with("s0  keeps 1h and at most 67 MB"), "{on}");
-    node.ok(&["retention", "--time", "2h", "--size", "1GiB"]);
+    node.ok(&["cluster", "retention", "--time", "2h", "--size", "1GiB"]);
     for line in ["get a --at r1", "scan --at r1", "scan --at 1h", "watch --cuts --from 1h"] {
         node.fails(line, 1, "changes up to r4 are not kept any more");
     }
     assert!(matches!(horizon(), (Some(4), Some(1..))), "{:?}", horizon());
     assert!(node.does("status").contains("changes are kept since 20"));
-    let json = node.ok(&["retention", "--json"]);
+    let json = node.ok(&["cluster", "retention", "--json"]);
     assert!(json.contains(r#""retention_bytes":1073741824,"retention_ms":7200000"#), "{json}");
 }
 

@@ -73,7 +73,7 @@ fn process_runbook_for_a_lost_quorum_runs_as_printed() {
 
 #[test]
 fn process_runbook_for_a_restored_directory_runs_as_printed() {
-    let disaster = "stop 3; cp -a n3 older; rm out3; start 3; aspen put k v; aspen verify
+    let disaster = "stop 3; cp -a n3 older; rm out3; start 3; aspen put k v; aspen cluster verify
         stop 3; aspen put k w; rm -r n3; mv older n3";
     drill("restored-directory", 3, disaster);
 }

@@ -30,28 +30,34 @@ fn process_restore_rewinds_names_schedules_and_settings_that_changed_while_nobod
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
     let upload = |name| node.with_client(async |it| drop(it.upload(name, component("bank")).await));
-    let schedule =
-        |name, of| node.ok(&["schedule", name, of, "touch", "--key", "k", "--every", "1h"]);
+    let schedule = |name, of| {
+        node.ok(&["function", "schedule", name, of, "touch", "--key", "k", "--every", "1h"])
+    };
     upload("bank");
     schedule("billing", "bank");
-    node.ok(&["quota", "log/*", "--keys", "7"]);
+    node.ok(&["auth", "quota", "log/*", "--keys", "7"]);
     drop(followed(&node, &backup, &[]));
     let settings = |dir: &Path| {
-        let first_words = |command| {
-            let lines = ok(dir, &[command]);
+        let first_words = |command: &str| {
+            let lines = ok(dir, &command.split(' ').collect::<Vec<_>>());
             lines.lines().filter_map(|it| it.split(' ').next()).collect::<Vec<_>>().join(" ")
         };
-        let retention = ok(dir, &["retention"]).split(':').next().map(String::from);
-        (first_words("functions"), first_words("schedules"), ok(dir, &["quota"]), retention)
+        let retention = ok(dir, &["cluster", "retention"]).split(':').next().map(String::from);
+        (
+            first_words("function list"),
+            first_words("function schedules"),
+            ok(dir, &["auth", "quota"]),
+            retention,
+        )
     };
     let ((time, _), before) = (moment(&node), settings(&node.dir));
 
-    node.ok(&["unschedule", "billing"]);
-    node.ok(&["remove", "bank"]);
+    node.ok(&["function", "unschedule", "billing"]);
+    node.ok(&["function", "remove", "bank"]);
     upload("later");
     schedule("wipe", "later");
-    node.ok(&["quota", "log/*", "--keys", "8"]);
-    node.ok(&["retention", "--time", "2h"]);
+    node.ok(&["auth", "quota", "log/*", "--keys", "8"]);
+    node.ok(&["cluster", "retention", "--time", "2h"]);
     Follower::start(&node, &backup, &[]).until(moment(&node).0);
     let _server = restored(&backup, &new, &["--to", &text(time)]);
     assert_eq!(settings(&new), before);
@@ -62,8 +68,8 @@ fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let backup = root.path().join("backup");
     node.ok(&["put", "k", "saved"]);
-    node.ok(&["access", "role", "publisher", "sign:bank"]);
-    node.ok(&["access", "scope", "bank", "account/*"]);
+    node.ok(&["auth", "role", "publisher", "sign:bank"]);
+    node.ok(&["auth", "scope", "bank", "account/*"]);
     node.ok(&["backup", path(&backup)]);
     let issued = |dir: &Path| {
         let written: serde_json::Value =
@@ -71,8 +77,7 @@ fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again
         (written["revision"].as_u64().unwrap(), ok(dir, &["lease", "grant", "10m", "--key", "k"]))
     };
     let policy = |dir: &Path| {
-        let list: serde_json::Value =
-            serde_json::from_str(&ok(dir, &["access", "--json"])).unwrap();
+        let list: serde_json::Value = serde_json::from_str(&ok(dir, &["auth", "--json"])).unwrap();
         assert!(list["roles"].to_string().contains("sign:bank"), "{list}");
         (list["roles"].clone(), list["key_scopes"].clone())
     };
@@ -98,7 +103,7 @@ fn process_deleted_prefix_of_large_values_can_be_read_as_of_before() {
     let counted = node.ok(&["delete", "--prefix", "{doc}", "--dry-run"]);
     assert!(counted.starts_with("200 keys would be removed, 3278 kB"), "{counted}");
     assert_eq!(node.ok(&["delete", "--prefix", "{doc}"]), "200 keys removed");
-    assert_eq!(node.ok(&["export", "{doc}", "--at", &text(time)]).lines().count(), 200);
+    assert_eq!(node.ok(&["data", "export", "{doc}", "--at", &text(time)]).lines().count(), 200);
 }
 
 #[test]
@@ -106,7 +111,7 @@ fn process_cluster_without_a_change_log_is_backed_up() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
     (0..9).for_each(|n| drop(node.ok(&["put", &format!("k{n}"), "v"])));
-    node.ok(&["retention", "--time", "0"]);
+    node.ok(&["cluster", "retention", "--time", "0"]);
     node.ok(&["backup", path(&backup)]);
     let _server = restored(&backup, &new, &[]);
     assert_eq!(records(&new), records(&node.dir));
@@ -141,8 +146,8 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
         text(time)
     });
     drop(follower);
-    node.ok(&["doctor", "--backup", path(&backup)]);
-    refused(&other, &["doctor", "--backup", path(&backup)], "of another cluster");
+    node.ok(&["cluster", "doctor", "--backup", path(&backup)]);
+    refused(&other, &["cluster", "doctor", "--backup", path(&backup)], "of another cluster");
 
     let last = (1..).find(|n| !backup.join(format!("changes/segment-{n}.json")).exists()).unwrap();
     let segment = format!("changes/segment-{}.json", last - 2);
@@ -161,7 +166,7 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
         copy(&backup, &broken);
         fault(&broken.join(file));
         refused(&node, &["backup", "check", path(&broken)], reason);
-        refused(&node, &["doctor", "--backup", path(&broken)], "does not restore");
+        refused(&node, &["cluster", "doctor", "--backup", path(&broken)], "does not restore");
         let earlier = node.run(&["backup", "check", path(&broken), "--at", &times[0]]);
         assert_eq!(earlier.0 == 0, file == segment, "{earlier:?}");
     }
@@ -200,8 +205,8 @@ fn process_status_names_a_consumer_that_has_expired() {
         assert!(matches!(client.consumers().await.unwrap()[0].1, ConsumerProgress::Behind(_)));
     });
     node.ok(&["status"]);
-    node.ok(&["retention", "--time", "0"]);
-    node.ok(&["retention", "--time", "1h"]);
+    node.ok(&["cluster", "retention", "--time", "0"]);
+    node.ok(&["cluster", "retention", "--time", "1h"]);
     refused(&node, &["status"], "consumer mail has expired");
     node.ok(&["delete", "{consumer/mail}cursor"]);
     node.ok(&["status"]);
@@ -213,14 +218,14 @@ fn process_import_reports_dropped_leases_and_refuses_an_export_that_failed() {
     let file = root.path().join("keys.json");
     node.ok(&["put", "kept", "v"]);
     node.ok(&["put", "brief", "v", "--ttl", "1h"]);
-    std::fs::write(&file, node.ok(&["export"])).unwrap();
-    let (code, _, warning) = run(&node.dir, &["import", path(&file)]);
+    std::fs::write(&file, node.ok(&["data", "export"])).unwrap();
+    let (code, _, warning) = run(&node.dir, &["data", "import", path(&file)]);
     assert!(code == 0 && warning.contains("1 keys had a lease"), "{warning}");
 
-    let (code, failed, _) = node.run(&["export", "--at", "2099-01-01T00:00:00Z"]);
+    let (code, failed, _) = node.run(&["data", "export", "--at", "2099-01-01T00:00:00Z"]);
     std::fs::write(&file, &failed).unwrap();
     assert_ne!(code, 0);
-    refused(&node, &["import", path(&file)], "the export failed here");
+    refused(&node, &["data", "import", path(&file)], "the export failed here");
 }
 
 #[test]

@@ -177,16 +177,16 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
         };
         assert_eq!(
             hash(format!("backup check {} {at}", path(&backup))),
-            hash(format!("verify --records {at}"))
+            hash(format!("cluster verify --records {at}"))
         );
         let _server = restored(&backup, &data(number), &["--to", &text(*time)]);
         let (found, then) = (records(&data(number)), then.clone());
         assert_eq!(lasting(&found), lasting(&then), "moment {number}");
-        let names = ok(&data(number), &["functions"]);
+        let names = ok(&data(number), &["function", "list"]);
         assert_eq!(names.contains("bank"), number > 2, "moment {number}: {names}");
         let shown = ok(&data(number), &["lease", "show", &lease]);
         assert!(shown.contains("of 2h left, 1 keys"), "{shown}");
-        ok(&data(number), &["verify"]);
+        ok(&data(number), &["cluster", "verify"]);
     }
 }
 
@@ -225,7 +225,7 @@ fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() 
     // Retry until a segment captures the schedule before it is due.
     let due = (1..).find_map(|seconds| {
         let made = node.does(&format!(
-            "schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
+            "function schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
         ));
         let due = made.parse::<Json>().unwrap()["due_ms"].as_u64().unwrap();
         let follower = Follower::start(&node, Path::new(&backup), &["--whole-every", "100ms"]);
@@ -234,12 +234,16 @@ fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() 
         drop(follower);
         (moment(&node).0.get() + 1 < due).then_some(due)
     });
-    while node.does("schedules").contains("opening") {}
+    while node.does("function schedules").contains("opening") {}
     Follower::start(&node, Path::new(&backup), &[]).until(moment(&node).0);
     let at =
         |time| Node::restore(&format!("{backup} --paused --to {}", text(Timestamp::new(time))));
-    assert!(at(due.unwrap() - 1).does("schedules").contains("opening"));
-    assert!(!Node::restore(&format!("{backup} --paused")).does("schedules").contains("opening"));
+    assert!(at(due.unwrap() - 1).does("function schedules").contains("opening"));
+    assert!(
+        !Node::restore(&format!("{backup} --paused"))
+            .does("function schedules")
+            .contains("opening")
+    );
 }
 
 fn refused(directory: &Path, args: &[&str], reason: &str) {
@@ -269,7 +273,7 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
         let (backup, data) = (path(backup), path(&data));
         refused(
             directory.path(),
-            &["restore", backup, "--data", data, "--to", &text(time)],
+            &["backup", "restore", backup, "--data", data, "--to", &text(time)],
             reason,
         );
         assert!(!Path::new(data).exists(), "{reason}");
@@ -338,7 +342,7 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
         manifest[field] = value;
         std::fs::write(&file, with_checksum(manifest)).unwrap();
         refused(&other.dir, &["backup", "check", path(&edited)], reason);
-        refused(&other.dir, &["restore", path(&edited), "--data", path(&data)], reason);
+        refused(&other.dir, &["backup", "restore", path(&edited), "--data", path(&data)], reason);
     }
 }
 
@@ -376,7 +380,7 @@ fn process_backup_that_is_encrypted_needs_its_key() {
         let data = at(&format!("n{number}"));
         let _server = restored(Path::new(backup), &data, &["--key-file", path(&key)]);
         assert_eq!(&ok(&data, &["get", "secret/place"]), value);
-        assert!(ok(&data, &["functions"]).contains("hidden-name"));
+        assert!(ok(&data, &["function", "list"]).contains("hidden-name"));
         // Neither keys nor aliases are readable without the encryption key.
         let files = std::process::Command::new("grep").args(["-r", "hidden-name", backup]).output();
         assert_eq!(files.unwrap().status.code(), Some(1));

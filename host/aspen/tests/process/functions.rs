@@ -52,9 +52,9 @@ fn process_name_keeps_its_functions_unless_forced() {
     ok(&["upload", path(&first), "--name", "f"]);
     ok(&["upload", path(&first), "--name", "f"]);
     ok(&["upload", path(&second), "--name", "g"]);
-    breaks(&["canary", "f", "--to", "g", "--percent", "5"]);
-    breaks(&["alias", "f", "g"]);
-    ok(&["rollback", "f"]);
+    breaks(&["function", "canary", "f", "--to", "g", "--percent", "5"]);
+    breaks(&["function", "alias", "f", "g"]);
+    ok(&["function", "rollback", "f"]);
     breaks(&["upload", path(&second), "--name", "f"]);
     writing_commands_print_json(&dir, &first);
     server.interrupt();
@@ -72,12 +72,12 @@ fn writing_commands_print_json(dir: &Path, file: &Path) {
     let lease = granted["lease"].as_str().unwrap();
     for command in [
         &["upload", path(file), "--name", "h"][..],
-        &["alias", "i", "h"],
-        &["rollback", "f"],
-        &["canary", "f", "--to", "g", "--percent", "5", "--allow-breaking"],
+        &["function", "alias", "i", "h"],
+        &["function", "rollback", "f"],
+        &["function", "canary", "f", "--to", "g", "--percent", "5", "--allow-breaking"],
         &["call", "h", "touch", "k", "--key", "k"],
-        &["schedule", "s", "h", "touch", "k", "--key", "k", "--in", "1h"],
-        &["unschedule", "s"],
+        &["function", "schedule", "s", "h", "touch", "k", "--key", "k", "--in", "1h"],
+        &["function", "unschedule", "s"],
         &["lease", "keepalive", lease],
         &["lease", "revoke", lease],
     ] {
@@ -97,9 +97,9 @@ fn process_fault_is_reported_in_words_and_counted_by_itself() {
     let cause = "called too deep, beyond 65536 slots";
     let (code, _, errors) = run(&dir, &["call", "f", "deep", "--key", "k"]);
     assert!(code != 0 && errors.contains(&format!("the function failed: {cause}")), "{errors}");
-    let (_, logs, _) = run(&dir, &["logs"]);
+    let (_, logs, _) = run(&dir, &["function", "logs"]);
     assert!(logs.lines().count() == 1 && logs.ends_with(&format!("f deep faulted: {cause}")));
-    let (_, json, _) = run(&dir, &["stats", "f", "--json"]);
+    let (_, json, _) = run(&dir, &["function", "stats", "f", "--json"]);
     assert!(json.contains(r#""names":["f","g"]"#), "{json}");
     assert!(json.contains(r#""fuel":{"max":0,"#), "a fault has no fuel of its own: {json}");
     server.interrupt();
@@ -124,7 +124,7 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
         let (code, _, errors) = call(command, "{b}/1");
         assert!(code == 7 && errors.contains("has another tag"), "{command:?}: {errors}");
     }
-    assert_eq!(call(&["call", "f", "touch", "{a}/1", "--across"], "{b}/1").1, "false");
+    assert_eq!(call(&["call", "f", "touch", "{a}/1", "--cross-shard"], "{b}/1").1, "false");
     server.interrupt();
 
     let refused = Server::try_start(&["dev", path(&dir), "--replicas", "5"]).err().unwrap();
@@ -150,7 +150,10 @@ fn process_dry_run_makes_the_past_calls_again() {
     node.ok(&[&["call", "bank", "transfer", "ada", "ben", "5"][..], &key].concat());
     node.ok(&[&["call", "bank", "open", &"c".repeat(300), "0"][..], &key].concat());
     assert_eq!(
-        node.run(&["schedule", "s", "bank", "open", "dan", "0", "--key", "k", "--in", "1s"]).0,
+        node.run(&[
+            "function", "schedule", "s", "bank", "open", "dan", "0", "--key", "k", "--in", "1s"
+        ])
+        .0,
         0
     );
     // It ends when the schedule has run.
@@ -165,7 +168,7 @@ fn process_dry_run_makes_the_past_calls_again() {
     node.fails(&format!("{balance} --at r99"), 1, "was never at r99");
 
     let try_with = |component: &str, more: &[&str]| {
-        node.ok(&[&["dry-run", "bank", "--component", component], more].concat())
+        node.ok(&[&["function", "replay", "bank", "--component", component], more].concat())
     };
     let same = try_with("bank-next", &[]);
     let want = [
@@ -193,7 +196,7 @@ fn process_dry_run_makes_the_past_calls_again() {
 
 /// Requests impossible replays: unknown component, no call, future calls and expired calls.
 fn refuses_dry_runs(node: &Node, component: ComponentHash) {
-    let (code, _, errors) = node.run(&["dry-run", "bank", "--component", "nobody"]);
+    let (code, _, errors) = node.run(&["function", "replay", "bank", "--component", "nobody"]);
     assert!(code != 0 && errors.contains("nobody"), "{errors}");
     node.with_client(async |client| {
         let put = client.put("k", "v").await.unwrap().revision;
@@ -205,9 +208,9 @@ fn refuses_dry_runs(node: &Node, component: ComponentHash) {
             assert_eq!(refused.err().map(|error| error.to_string()), Some(want));
         }
     });
-    let dry_run = "dry-run bank --component bank-next --since 10m";
-    node.does("retention --time 0");
+    let dry_run = "function replay bank --component bank-next --since 10m";
+    node.does("cluster retention --time 0");
     node.fails(dry_run, 1, "the change log is off");
-    node.does("retention --time 1h");
+    node.does("cluster retention --time 1h");
     node.fails(dry_run, 1, "are not kept any more");
 }

@@ -18,7 +18,7 @@ fn start(dir: &std::path::Path, args: &[&str]) -> Server {
 fn lose_the_replacement(options: &[&str], before_its_loss: impl Fn(&[PathBuf])) {
     let (_root, dirs) = directories(4);
     let mut servers = cluster(&dirs[..3], "2", "3");
-    ok(&dirs[0], &["access", "role", "reader", "read"]);
+    ok(&dirs[0], &["auth", "role", "reader", "read"]);
     servers.pop().unwrap().kill();
     let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "2"]);
     assert!(code != 0 && refusal.contains("majority"), "{refusal}");
@@ -40,7 +40,7 @@ fn process_cluster_survives_a_node_that_joins_beside_a_dead_one_and_dies() {
         // These wait for the new node's replica of the system group, and then give its leader
         // several rounds in which to make it a voter.
         for role in ["a", "b"] {
-            ok(&dirs[3], &["access", "role", role, "read"]);
+            ok(&dirs[3], &["auth", "role", role, "read"]);
         }
         let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "4"]);
         assert!(code != 0 && refusal.contains("n3 does not answer"), "{refusal}");

@@ -67,10 +67,10 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
     ok(&["call", "bank", "open", "--key", "account/ada", "ada", "100"]);
     ok(&["put", "a", "1"]);
     assert_eq!(run(&dir, &["txn", "read a absent", "set a 2"]).0, 5);
-    ok(&["versions", "a"]);
-    ok(&["access", "role", "reader", "read"]);
+    ok(&["data", "versions", "a"]);
+    ok(&["auth", "role", "reader", "read"]);
 
-    let text = ok(&["metrics"]);
+    let text = ok(&["cluster", "metrics"]);
     for line in [
         "aspen_build_info{node=\"1\",version=",
         "aspen_shard_leads{node=\"1\",shard=\"system\"} 1",
@@ -85,7 +85,7 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
         assert!(text.contains(line), "{line} in {text}");
     }
     assert!(!text.contains("account"), "no key is told");
-    assert!(ok(&["metrics", "--openmetrics"]).ends_with("# EOF"));
+    assert!(ok(&["cluster", "metrics", "--openmetrics"]).ends_with("# EOF"));
     if has("promtool") {
         promtool(&["check", "metrics"], &(text + "\n"));
     }
@@ -132,7 +132,7 @@ fn process_metrics_of_alerts_and_dashboard_exist() {
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);
     let text = aspen_server::metrics::text_of_backup(Default::default())
         + &aspen_server::metrics::text_of_checks([("quorum", 0)].into_iter())
-        + &run(&dir, &["metrics"]).1;
+        + &run(&dir, &["cluster", "metrics"]).1;
     server.interrupt();
     let known = families(&text);
     let read = |name: &str| std::fs::read_to_string(Path::new(MONITORING).join(name)).unwrap();

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use crate::server::{ASPEN, Server, path, reported, run};
 
 fn doctor(directory: &std::path::Path) -> (i32, String, String) {
-    reported(Command::new(ASPEN).arg("doctor").arg(directory).output().unwrap())
+    reported(Command::new(ASPEN).args(["cluster", "doctor"]).arg(directory).output().unwrap())
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     assert_eq!((code, &errors[..]), (0, ""));
     assert!(report.contains("\ns0 ") && report.ends_with("all is well"), "{report}");
     // The time that the clock is compared with.
-    let report: Json = run(&dir, &["doctor", path(&dir), "--json"]).1.parse().unwrap();
+    let report: Json = run(&dir, &["cluster", "doctor", path(&dir), "--json"]).1.parse().unwrap();
     assert!(u128::from(report["time_ms"].as_u64().unwrap()) >= before, "{report}");
 
     let state = rusqlite::Connection::open(dir.join("shard-0/state-1.db")).unwrap();
@@ -53,7 +53,7 @@ fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
     let (dir, backup) = (directory.path().join("n1"), directory.path().join("backup"));
     let node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "2"]);
     assert_eq!(run(&dir, &["backup", path(&backup)]).0, 0);
-    let (code, reported, errors) = run(&dir, &["doctor", "--backup", path(&backup)]);
+    let (code, reported, errors) = run(&dir, &["cluster", "doctor", "--backup", path(&backup)]);
     assert_eq!((code, &errors[..]), (0, ""), "{reported}");
     assert!(reported.starts_with("all is well: nodes 1, shards 2\n"), "{reported}");
     assert!(
@@ -61,14 +61,15 @@ fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
         "{reported}"
     );
     assert!(reported.contains("\nadvice: every ticket may do everything"), "{reported}");
-    let (code, reported, _) = run(&dir, &["doctor", "--json", "--backup", path(directory.path())]);
+    let (code, reported, _) =
+        run(&dir, &["cluster", "doctor", "--json", "--backup", path(directory.path())]);
     let reported: serde_json::Value = serde_json::from_str(&reported).unwrap();
     assert_eq!(code, 1);
     assert!(reported["problems"][0].as_str().unwrap().contains("no complete backup"), "{reported}");
     node.interrupt();
     // No node responds: the exit code is the same as for any other command.
     assert_eq!(
-        run(&dir, &["--timeout", "1", "doctor"]).0,
+        run(&dir, &["--timeout", "1", "cluster", "doctor"]).0,
         run(&dir, &["--timeout", "1", "status"]).0
     );
 }
@@ -165,11 +166,11 @@ fn process_files_that_cannot_be_written_are_refused_before_anything_is_done() {
     }
     assert_eq!(std::fs::read(&note).unwrap(), b"precious");
     let _node = Server::start(&init[..6]);
-    assert_eq!(run(&dir, &["access", "role", "till", "read"]).0, 0);
-    let add = ["access", "add", "t1", "--role", "till", "--ticket", path(&nowhere)];
+    assert_eq!(run(&dir, &["auth", "role", "till", "read"]).0, 0);
+    let add = ["auth", "add", "t1", "--role", "till", "--ticket", path(&nowhere)];
     let (code, output, errors) = run(&dir, &add);
     assert!(code == 1 && output.is_empty() && errors.contains("is not a directory"), "{errors}");
-    assert!(!run(&dir, &["access"]).1.contains("t1"));
+    assert!(!run(&dir, &["auth"]).1.contains("t1"));
 }
 
 #[test]
@@ -177,8 +178,8 @@ fn process_status_of_a_client_over_its_budget_invents_no_outage() {
     let directory = tempfile::tempdir().unwrap();
     let [dir, ticket] = ["n1", "ticket"].map(|name| directory.path().join(name));
     let _node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
-    assert_eq!(run(&dir, &["access", "role", "watcher", "observe"]).0, 0);
-    let add = ["access", "add", "mon", "--role", "watcher", "--budget", "1", "--ticket"];
+    assert_eq!(run(&dir, &["auth", "role", "watcher", "observe"]).0, 0);
+    let add = ["auth", "add", "mon", "--role", "watcher", "--budget", "1", "--ticket"];
     assert_eq!(run(&dir, &[&add[..], &[path(&ticket)]].concat()).0, 0);
     for _ in 0..3 {
         let (code, status, errors) = run(&ticket, &["--timeout", "2s", "status"]);

@@ -57,7 +57,7 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
     let servers = cluster(&dirs, "2", "3");
     let (first, third) = (&dirs[0], &dirs[2]);
     // An access list does not prevent this: disk access exposes all data.
-    ok(first, &["access", "role", "reader", "read"]);
+    ok(first, &["auth", "role", "reader", "read"]);
     let before = records(first);
     ok(third, &["scan", "--json", "--limit", "0"]);
     let backup = directory.path().join("backup");
@@ -92,7 +92,7 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
     let _server = restored(&backup, &new, &[]);
     assert_eq!(records(&new), before);
     ok(&new, &["put", "k1", "again"]);
-    assert!(ok(&new, &["access"]).contains("reader"));
+    assert!(ok(&new, &["auth"]).contains("reader"));
 }
 
 #[test]
@@ -145,8 +145,8 @@ fn process_recovery_needs_no_change_log_and_runs_no_schedule() {
     let (bank, backup) = (root.path().join("bank.wasm"), root.path().join("backup"));
     std::fs::write(&bank, component("bank")).unwrap();
     ok(dir, &["upload", path(&bank), "--name", "bank"]);
-    ok(dir, &["retention", "--time", "0"]);
-    ok(dir, &["schedule", "each", "bank", "touch", "--key", "k", "--every", "1s"]);
+    ok(dir, &["cluster", "retention", "--time", "0"]);
+    ok(dir, &["function", "schedule", "each", "bank", "touch", "--key", "k", "--every", "1s"]);
     servers.remove(0).kill();
     // The schedule is due during each later attempt. All of them must find the same state.
     let begun = Instant::now();

@@ -36,7 +36,7 @@ fn process_session_of_the_readme_works() {
     assert_eq!(run(&dir, &["scan", "gr", "--keys-only"]), ok("greeting"));
     // Each shard counts its own revisions: these keys live on two of the eight.
     assert_eq!(run(&dir, &["delete", "other"]), ok("deleted version 1 at revision 2"));
-    assert_eq!(run(&dir, &["functions"]), ok(""));
+    assert_eq!(run(&dir, &["function", "list"]), ok(""));
     assert_eq!(
         run(&dir, &["call", "none", "f", "--key", "k"]),
         (4, "aspen: not found: component none; there are none".into())
@@ -62,7 +62,7 @@ fn process_route_names_tag_hash_shard_and_leader() {
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
     // A put waits for the leader that is then shown.
     assert_eq!(run(&dir, &["put", "{07592}/total", "1"]).0, 0);
-    let (code, text) = run(&dir, &["route", "{07592}/total"]);
+    let (code, text) = run(&dir, &["debug", "route", "{07592}/total"]);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!((code, lines.len()), (0, 4), "{text}");
     assert_eq!(lines[..3], ["tag     07592", "hash    313a1bd7a5175356", "shard   s5 of 8"]);
@@ -70,9 +70,9 @@ fn process_route_names_tag_hash_shard_and_leader() {
     let json = format!(
         r#"{{"address":"{address}","hash":"313a1bd7a5175356","key":"{{07592}}/total","leader":1,"shard":5,"shards":8,"tag":"07592"}}"#
     );
-    assert_eq!(run(&dir, &["route", "{07592}/total", "--json"]), ok(&json));
+    assert_eq!(run(&dir, &["debug", "route", "{07592}/total", "--json"]), ok(&json));
     assert!(address.contains("@127.0.0.1:"), "{address}");
-    assert_eq!(run(&dir, &["route", ""]).0, 2, "no key is empty");
+    assert_eq!(run(&dir, &["debug", "route", ""]).0, 2, "no key is empty");
     server.interrupt();
 }
 
@@ -163,21 +163,21 @@ fn process_new_function_tests_builds_and_runs() {
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let component = source.join("counter.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "counter"]).0, 0);
-    let (_, described) = run(&dir, &["describe", "counter"]);
+    let (_, described) = run(&dir, &["function", "describe", "counter"]);
     assert!(described.ends_with("add: func(name: string, amount: u64) -> result<u64, string>"));
     let method = "pub fn add(&self, name: &str, amount: u64) -> typed::Call<u64, String> {";
     for made_from in
         [&[path(&source.join("wit"))][..], &[path(&component)], &["--uploaded", "counter"]]
     {
-        let (code, module) = run(&dir, &[&["client-gen"], made_from].concat());
+        let (code, module) = run(&dir, &[&["function", "client-gen"], made_from].concat());
         assert!(code == 0 && module.contains(method), "{module}");
         let out = directory.path().join("client.rs");
-        let to_file = [&["client-gen", "--out", path(&out)], made_from].concat();
+        let to_file = [&["function", "client-gen", "--out", path(&out)], made_from].concat();
         assert_eq!(run(&dir, &to_file), ok(""));
         assert_eq!(std::fs::read_to_string(&out).unwrap().trim_end(), module);
     }
-    assert_eq!(run(&dir, &["client-gen"]).0, 2, "made from what?");
-    assert_eq!(run(&dir, &["client-gen", "--uploaded", "nothing"]).0, 4);
+    assert_eq!(run(&dir, &["function", "client-gen"]).0, 2, "made from what?");
+    assert_eq!(run(&dir, &["function", "client-gen", "--uploaded", "nothing"]).0, 4);
     let add =
         |amount: &str| run(&dir, &["call", "counter", "add", "hits", amount, "--key", "hits"]);
     assert_eq!(add("2"), ok("2"));
@@ -244,13 +244,13 @@ fn process_delete_removes_all_keys_that_begin_alike() {
         (0..2_500).map(|n| format!("{{\"key\":\"old/{n}\",\"value\":\"\"}}\n")).collect();
     let file = node.dir.join("keys");
     std::fs::write(&file, lines).unwrap();
-    node.ok(&["import", path(&file)]);
+    node.ok(&["data", "import", path(&file)]);
     node.ok(&["put", "older", "stays"]);
     assert_eq!(node.ok(&["delete", "--prefix", "old/"]), "2500 keys removed");
     assert_eq!(node.ok(&["delete", "--prefix", "old/", "--json"]), r#"{"removed":0}"#);
 
     // A removal that is interrupted after its first step resumes.
-    node.ok(&["import", path(&file)]);
+    node.ok(&["data", "import", path(&file)]);
     node.with_client(async |client| {
         let (handle, registration) = AbortHandle::new_pair();
         let removal = client.delete_range(KeyRange::prefix("old/"), |_| handle.abort());

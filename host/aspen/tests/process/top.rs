@@ -76,7 +76,7 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     let node = Node::start(2);
     std::fs::write(node.file("bank.wasm"), aspen_tests::guests::component("bank")).unwrap();
     node.does(&format!("upload {} --name bank", node.file("bank.wasm")));
-    node.does("access scope bank none");
+    node.does("auth scope bank none");
     node.fails("call bank open --key account/a a 1", 7, "touched account/a");
     for read in ["read hot version 7", "read hot version 7", "read cold version 7"] {
         assert_eq!(node.run(&["txn", read]).0, 5);

@@ -35,7 +35,7 @@ impl Node {
         let directory = tempfile::tempdir().unwrap();
         let dir = directory.path().join("node");
         let done = aspen(&dir)
-            .args(["restore", "--data", path(&dir)])
+            .args(["backup", "restore", "--data", path(&dir)])
             .args(words.split(' '))
             .output()
             .unwrap();

@@ -1,4 +1,4 @@
-//! `aspen access holdings` and `aspen access release`: the shared resources of each principal.
+//! `aspen auth holdings` and `aspen auth release`: the shared resources of each principal.
 
 use std::collections::BTreeMap;
 

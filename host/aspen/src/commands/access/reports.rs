@@ -1,4 +1,4 @@
-//! The read-only `aspen access` commands: the access list, permission holders, usage and recent
+//! The read-only `aspen auth` commands: the access list, permission holders, usage and recent
 //! changes.
 
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     if epoch == 0 {
         say("every ticket of this cluster may do everything")?;
         return say(
-            "the first `aspen access role NAME PERMISSION...` or `aspen access add` begins an \
+            "the first `aspen auth role NAME PERMISSION...` or `aspen auth add` begins an \
              access list",
         );
     }
