@@ -159,7 +159,7 @@ fn client_gen_says_what_is_wrong() {
     );
     world("export f: func() -> stream<u8>;", "it uses a future or a stream");
     world("export f: func(m: map<string, u32>);", "it uses a map: use list<tuple<K, V>>");
-    world("export f: func(l: list<u8, 4>);", "it uses a list of fixed length");
+    world("export f: func(l: list<u8, 4>);", "it uses a fixed-length list");
     // Each record contains the previous one twice, so 40 lines of WIT expand to 2^40 parts.
     let twice = |level| format!("record r{} {{ a: r{level}, b: r{level} }}", level + 1);
     let doubled = |levels| (0..levels).map(twice).collect::<Vec<_>>().join(" ");
@@ -178,7 +178,7 @@ fn client_gen_says_what_is_wrong() {
     check("two.wit", two, world.clone(), "World `z` not found in package `a:b`");
     check("two.wit", two, Options { world: Some("y".into()), ..named("no name") }, "\"no name\"");
     check("two.wit", "package a:b;", Options::default(), "contains no worlds");
-    check("a.wasm", "text", Options::default(), "this is not a WebAssembly component");
+    check("a.wasm", "text", Options::default(), "file is not a WebAssembly component");
     check("a.wasm", "\0asm\x01\0\0\0", Options::default(), "a core WebAssembly module");
     let missing = from_path(Path::new("nowhere.wasm"), &world).unwrap_err().to_string();
     assert!(missing.starts_with("cannot read nowhere.wasm: "), "{missing}");

@@ -113,7 +113,7 @@ fn files() -> Vec<(&'static str, Vec<Phrase>)> {
         ("examples/order-book/src/lib.rs", may_write()),
         (
             "host/functions/src/check/error.rs",
-            vec![("which one of more than {} may not have", vec![bytes(COMPONENT_BYTES_MAX)])],
+            vec![("components larger than {} cannot have", vec![bytes(COMPONENT_BYTES_MAX)])],
         ),
     ]
 }

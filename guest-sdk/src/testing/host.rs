@@ -46,7 +46,7 @@ fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
 fn check_key(key: &[u8]) {
     let bytes = key.len();
     let is_good = (1..=KEY_BYTES_MAX).contains(&bytes);
-    assert!(is_good, "key is {bytes} bytes, allowed are 1 to {KEY_BYTES_MAX}");
+    assert!(is_good, "key is {bytes} bytes; the valid range is 1 to {KEY_BYTES_MAX}");
 }
 
 pub(crate) fn get(key: &[u8]) -> Option<Versioned> {
@@ -76,7 +76,7 @@ pub(crate) fn scan(start: &[u8], end: Option<&[u8]>, reverse: bool, limit: u32) 
 pub(crate) fn put(key: &[u8], value: &[u8]) {
     check_key(key);
     let bytes = value.len();
-    assert!(bytes <= VALUE_BYTES_MAX, "value is {bytes} bytes, limit is {VALUE_BYTES_MAX}");
+    assert!(bytes <= VALUE_BYTES_MAX, "value is {bytes} bytes; the limit is {VALUE_BYTES_MAX}");
     with(|world| {
         world.touch(key);
         world.write(key, Some(value.to_vec()));

@@ -371,9 +371,9 @@ mod tests {
         );
         check("else\nelse", "line 2: expected one `else`, found another");
         check("get \"a", &format!("line 1: expected a closing quote, found {end}"));
-        let escapes = r#"those are \n \r \t \" \' \xNN \u{N}, and \\ for a backslash"#;
+        let escapes = r#"expected \n \r \t \" \' \xNN \u{N}, or \\ for a backslash"#;
         check(r#"get "\q""#, &format!(r"line 1: \q is not an escape: {escapes}"));
         check(r"get \xg0", &format!(r"line 1: \xg0 is not an escape: {escapes}"));
-        check("get \"\"", "line 1: key is 0 bytes, allowed are 1 to 1024");
+        check("get \"\"", "line 1: key is 0 bytes; the valid range is 1 to 1024");
     }
 }

@@ -117,8 +117,8 @@ impl Functions {
                 Before::Quota(prefix, None) => drop(self.quotas.remove(&prefix)),
                 Before::Retention(retention) => self.retention = Some(retention),
                 Before::Dropped(shard) => self.differences.push(format!(
-                    "the names, schedules, quotas and retention of s{shard} are those of {}: the \
-                     cluster had dropped their earlier history before it was saved",
+                    "aliases, schedules, quotas and retention on s{shard} are restored as of {}: \
+                     their earlier history was compacted before it was backed up",
                     exact_time(Timestamp::new(changed))
                 )),
             }
@@ -141,15 +141,15 @@ impl Functions {
         names.retain_mut(|AliasContent { name, history, canary, .. }| {
             let mut is_lost = |hash: &String, effect: &str| {
                 let is_lost = !components.contains(hash);
-                let cause = format!("component {hash} was deleted before it was saved");
+                let cause = format!("component {hash} was deleted before it was backed up");
                 differences.extend(is_lost.then(|| format!("{name} {effect}: {cause}")));
                 is_lost
             };
             if history.last().is_none_or(|active| is_lost(active, "is missing")) {
                 return false;
             }
-            history.retain(|hash| !is_lost(hash, "lacks an earlier version"));
-            canary.take_if(|(hash, _)| is_lost(hash, "lacks its canary"));
+            history.retain(|hash| !is_lost(hash, "is missing an earlier version"));
+            canary.take_if(|(hash, _)| is_lost(hash, "is missing its canary"));
             true
         });
     }
@@ -258,9 +258,13 @@ mod tests {
             (functions.names, functions.differences.concat())
         };
         assert_eq!(at(30), (vec![], String::new()));
-        let lost = "bank is missing: component b was deleted before it was saved";
+        let lost = "bank is missing: component b was deleted before it was backed up";
         assert_eq!(at(29), (vec![], lost.into()));
         assert_eq!(at(10), (vec![alias(&["a"])], String::new()));
-        assert!(at(9).1.contains("of s0 are those of 1970-01-01T00:00:00.010Z"), "{:?}", at(9));
+        assert!(
+            at(9).1.contains("on s0 are restored as of 1970-01-01T00:00:00.010Z"),
+            "{:?}",
+            at(9)
+        );
     }
 }

@@ -71,7 +71,7 @@ impl Segment {
         let name = manifest_name(number);
         let path = files.directory().join(&name);
         let segment: Segment = read(files, &name)?.context(MissingSnafu { path: &path })?;
-        let reason = format!("it is segment {}", segment.number);
+        let reason = format!("unexpected segment number {}", segment.number);
         ensure!(segment.number == number, CorruptSnafu { path, reason });
         Ok(segment)
     }

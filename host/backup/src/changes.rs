@@ -94,7 +94,7 @@ impl PartReader {
                     1 => SavedChange::Written(image),
                     2 => SavedChange::Written(Image { value: None, ..image }),
                     3 => SavedChange::Ended,
-                    _ => return self.corrupt("a change is of no kind"),
+                    _ => return self.corrupt("unknown change type"),
                 },
             ));
         }

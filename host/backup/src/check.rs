@@ -52,7 +52,7 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
             Err(BackupError::Missing { .. }) if is_trusted => continue,
             segment => segment.map_err(|error| with_ranges(files, error))?,
         };
-        let reason = format!("segment {number} has changes of another cluster");
+        let reason = format!("segment {number} belongs to a different cluster");
         ensure!(
             segment.cluster == newest.cluster,
             CorruptSnafu { path: changes.directory(), reason }
@@ -90,7 +90,7 @@ fn check_base(
                 let is_good = home == Some(*shard)
                     && last.as_ref() < Some(&key)
                     && record.mod_revision.get() <= content.revision;
-                let reason = format!("{key} does not belong there");
+                let reason = format!("key {key} is out of order, on the wrong shard or too recent");
                 ensure!(is_good, CorruptSnafu { path: files.directory().join(&part.file), reason });
                 hash.add(&key, &record);
                 last = Some(key);

@@ -21,14 +21,14 @@ pub enum BackupError {
         source: std::io::Error,
     },
     /// The directory for a new backup is not empty.
-    #[snafu(display("{} is not empty: give a new directory for each backup", path.display()))]
+    #[snafu(display("{} is not empty: use a new directory for each backup", path.display()))]
     NotEmpty { path: PathBuf },
     /// The directory contains a partial backup of another cluster.
-    #[snafu(display("{} is a backup of another cluster: give a new directory", path.display()))]
+    #[snafu(display("{} is a backup of a different cluster: use a new directory", path.display()))]
     OtherCluster { path: PathBuf },
     /// The backup was started with different encryption settings.
     #[snafu(display(
-        "{} is {}: omit --recipient to continue it, or give a new directory",
+        "{} is {}: omit --recipient to resume it, or use a new directory",
         path.display(),
         match recipients.is_empty() {
             true => "not encrypted".into(),
@@ -37,15 +37,18 @@ pub enum BackupError {
     ))]
     OtherRecipients { path: PathBuf, recipients: Vec<String> },
     /// A file is missing or corrupt, but some points in time do not need it.
-    #[snafu(display("{source}; `aspen restore --to` can still restore {}", moments(ranges)))]
+    #[snafu(display(
+        "{source}; `aspen backup restore --to` can still restore {}",
+        moments(ranges)
+    ))]
     Partly { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
     /// The snapshot read ended prematurely on a cluster without a change log.
     #[snafu(display(
-        "{source}; a backup of this size needs the change log: see `aspen retention`"
+        "{source}; a backup of this size requires the change log: see `aspen cluster retention`"
     ))]
     NoHistory { source: RequestError },
     /// The path is a file, such as a streamed backup, rather than a directory.
-    #[snafu(display("{} is not a directory: unpack the archive first, `tar xf ARCHIVE -C \
+    #[snafu(display("{} is not a directory: extract the archive first with `tar xf ARCHIVE -C \
         DIRECTORY`", path.display()))]
     Archive { path: PathBuf },
     /// The directory has no manifest.
@@ -57,19 +60,19 @@ pub enum BackupError {
     Missing { path: PathBuf },
     /// The requested point in time cannot be restored.
     #[snafu(display(
-        "{} has no moment {}: it has {}", path.display(), exact_time(*time), moments(ranges)
+        "{} cannot be restored to {}: it covers \
+         {}", path.display(), exact_time(*time), moments(ranges)
     ))]
     NoRestorePoint { path: PathBuf, time: Timestamp, ranges: Vec<(Timestamp, Timestamp)> },
     /// The directory for a continuous backup contains unrelated files.
-    #[snafu(display("{} is not a continuous backup: give a new directory, or that of an earlier \
-        `aspen backup follow`", path.display()))]
+    #[snafu(display("{} is not a continuous backup: use a new directory or one created by `aspen \
+        backup follow`", path.display()))]
     NotFollowed { path: PathBuf },
     /// Another process is writing the backup.
-    #[snafu(display("another `aspen backup` writes {}", path.display()))]
+    #[snafu(display("another `aspen backup` process is writing to {}", path.display()))]
     InUse { path: PathBuf },
     /// A file is encrypted, and no key was given.
-    #[snafu(display("{} is encrypted: give the file with the secret key, \
-        `--key-file`", path.display()))]
+    #[snafu(display("{} is encrypted: specify the secret key with `--key-file`", path.display()))]
     Encrypted { path: PathBuf },
     /// A file cannot be decrypted.
     #[snafu(display("cannot decrypt {}: {source}", path.display()))]
@@ -78,8 +81,8 @@ pub enum BackupError {
     #[snafu(display("{} is corrupt: {source}", path.display()))]
     Manifest { path: PathBuf, source: serde_json::Error },
     /// The backup was written by a different version of Aspen.
-    #[snafu(display("{} has format {format}, this binary reads format {expected}: use a newer \
-        version of Aspen", path.display()))]
+    #[snafu(display("{} has format {format}, but this binary supports format {expected}: use a \
+        newer version of Aspen", path.display()))]
     Format { path: PathBuf, format: u32, expected: u32 },
     /// A file differs from what the manifest says.
     #[snafu(display("{} is corrupt: {reason}", path.display()))]
@@ -92,8 +95,8 @@ pub enum BackupError {
     Write { what: String, source: WriteError },
     /// The schedules do not fit the shards of the new cluster.
     #[snafu(display(
-        "a shard would have {count} schedules; the limit is {}: restore with {shards} shards, as \
-         before",
+        "a shard would have {count} schedules; the limit is {}: restore with the original {shards} \
+         shards",
         aspen_core::limits::SCHEDULES_MAX
     ))]
     TooManySchedules { count: usize, shards: u16 },
@@ -101,15 +104,13 @@ pub enum BackupError {
     #[snafu(display("{source}"), context(false))]
     Connect { source: ConnectError },
     /// The new node rejected a part.
-    #[snafu(display("the new node refuses a part of the backup: {refused}"))]
+    #[snafu(display("the new node rejected part of the backup: {refused}"))]
     Refused { refused: ErrorReply },
     /// The records read back from the new node differ from the backup.
-    #[snafu(display(
-        "the new node has other records than the backup: check its disk, and restore again"
-    ))]
+    #[snafu(display("restored data does not match the backup: check the disk and restore again"))]
     Differs,
     /// The new node's key count differs from the backup's.
-    #[snafu(display("the new node has {found} keys, the backup has {expected}"))]
+    #[snafu(display("restored {found} keys, but the backup contains {expected}"))]
     Keys { found: u64, expected: u64 },
 }
 
@@ -117,7 +118,7 @@ pub enum BackupError {
 pub fn moments(ranges: &[(Timestamp, Timestamp)]) -> String {
     let range = |(first, last): &(Timestamp, Timestamp)| match first == last {
         true => exact_time(*first),
-        false => format!("every moment from {} to {}", exact_time(*first), exact_time(*last)),
+        false => format!("any time from {} to {}", exact_time(*first), exact_time(*last)),
     };
     ranges.iter().map(range).collect::<Vec<_>>().join(", ")
 }

@@ -144,7 +144,7 @@ impl Files {
         let path = self.directory.join(name);
         // A manifest may only refer to files in its own directory.
         let is_here = Path::new(name).file_name() == Some(name.as_ref());
-        ensure!(is_here, CorruptSnafu { path, reason: "it is not in the directory of the backup" });
+        ensure!(is_here, CorruptSnafu { path, reason: "path is outside the backup directory" });
         let file = File::open(&path).context(IoSnafu { what: "open", path: &path })?;
         let file = BufReader::new(file);
         if !name.ends_with(ENCRYPTED) {

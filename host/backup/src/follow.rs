@@ -100,7 +100,7 @@ pub async fn follow(
     let late = async {
         stop.clone().await;
         sleep(STOP_WAIT).await;
-        let last = "the last changes are not saved; the same command resumes".into();
+        let last = "the latest changes were not backed up; rerun the command to resume".into();
         Err(RequestError::Unreachable { waited: STOP_WAIT, last }.into())
     };
     let whole = keep_base(client, files, options, progress, &report);

@@ -87,7 +87,7 @@ pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupE
     let bytes = files.load(&name)?;
     let (is_same, path) =
         (ComponentHash::of(&bytes).to_string() == component, files.directory().join(name));
-    ensure!(is_same, CorruptSnafu { path, reason: "it is another component than its name says" });
+    ensure!(is_same, CorruptSnafu { path, reason: "component hash does not match the file name" });
     Ok(bytes)
 }
 
@@ -99,7 +99,7 @@ pub async fn restore(
 ) -> Result<(), BackupError> {
     let client = node.client().await?;
     if let Some(retention) = functions.retention {
-        client.retain(retention).await.context(WriteSnafu { what: "the retention" })?;
+        client.retain(retention).await.context(WriteSnafu { what: "the retention policy" })?;
     }
     for (prefix, limit) in &functions.quotas {
         client.set_quota(prefix, Some(*limit)).await.context(WriteSnafu { what: "the quotas" })?;
@@ -185,20 +185,20 @@ async fn set_canary(
     name: &AliasContent,
 ) -> Result<(), BackupError> {
     let Some((component, percent)) = &name.canary else { return Ok(()) };
-    let reason = format!("the canary of {} is not a hash", name.name);
+    let reason = format!("invalid canary hash for alias {}", name.name);
     let canary =
         component_hash(component).context(CorruptSnafu { path: files.directory(), reason })?;
     client.canary(&name.name, Some((canary, *percent))).await.context(writing(name))
 }
 
 fn writing(name: &AliasContent) -> WriteSnafu<String> {
-    WriteSnafu { what: format!("the name {}", name.name) }
+    WriteSnafu { what: format!("alias {}", name.name) }
 }
 
 /// Fails if any schedule description is invalid.
 pub fn check_schedules(files: &Files, functions: &Functions) -> Result<(), BackupError> {
     for content in &functions.schedules {
-        let reason = format!("the schedule {} cannot be read", content.name);
+        let reason = format!("cannot decode schedule {}", content.name);
         ensure!(content.schedule().is_some(), CorruptSnafu { path: files.directory(), reason });
     }
     Ok(())

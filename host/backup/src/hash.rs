@@ -61,8 +61,7 @@ impl RecordsHash {
         shard: u16,
         content: &ShardContent,
     ) -> Result<(), BackupError> {
-        let reason =
-            format!("the records of shard {shard} have another hash than the manifest says");
+        let reason = format!("record hash for shard {shard} does not match the manifest");
         let is_same = content.hash == self.to_string();
         ensure!(is_same, CorruptSnafu { path: files.directory(), reason });
         Ok(())

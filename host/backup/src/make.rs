@@ -104,8 +104,8 @@ async fn copy_catalog(
     let time = Timestamp::new(manifest.time);
     let mut listed = functions::copy(client, files, time).await?;
     if !has_history && !listed.undo.is_empty() {
-        let line = "names, schedules or quotas changed as the backup began, and are of a moment \
-                    before the keys: a schedule that ran just then runs again";
+        let line = "aliases, schedules or quotas changed while the backup was starting and are \
+            slightly older than the keys: a scheduled call may run again after a restore";
         listed.differences.push(line.into());
     }
     listed.rewind(time, *client.router());

@@ -131,7 +131,7 @@ impl Manifest {
     pub fn find(files: &Files) -> Result<Option<Manifest>, BackupError> {
         let manifest: Option<Manifest> = read(files, COMPLETE)?;
         if let Some(shard) = manifest.as_ref().and_then(|it| it.missing_shards().pop()) {
-            let reason = format!("it lacks shard {shard}");
+            let reason = format!("shard {shard} is missing");
             return CorruptSnafu { path: files.directory().join(COMPLETE), reason }.fail();
         }
         Ok(manifest)
@@ -210,7 +210,7 @@ impl Part {
     pub fn must_exist(&self, files: &Files) -> Result<(), BackupError> {
         let path = files.directory().join(&self.file);
         let size = path.metadata().ok().context(MissingSnafu { path: &path })?.len();
-        let reason = format!("it is {size} bytes long, and was written with {}", self.file_bytes);
+        let reason = format!("file is {size} bytes; expected {}", self.file_bytes);
         ensure!(size == self.file_bytes, CorruptSnafu { path, reason });
         Ok(())
     }
@@ -228,7 +228,7 @@ pub fn read<T: DeserializeOwned>(files: &Files, name: &str) -> Result<Option<T>,
     let Format { format } = serde_json::from_slice(&text).context(ManifestSnafu { path: &path })?;
     ensure!(format == FORMAT, FormatSnafu { path, format, expected: FORMAT });
     let covered = text.len().saturating_sub(64 + CHECKSUM.1.len());
-    let reason = "it differs from its checksum";
+    let reason = "checksum mismatch";
     ensure!(
         text[covered..] == *checksum(&text[..covered]).as_bytes(),
         CorruptSnafu { path, reason }

@@ -234,13 +234,13 @@ impl PartReader {
         let key_bytes = usize::from(u16::from_le_bytes([head[0], head[1]]));
         let value_bytes = u32::from_le_bytes([head[2], head[3], head[4], head[5]]) as usize;
         if key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
-            return self.corrupt("a record is larger than any may be");
+            return self.corrupt("record exceeds the maximum size");
         }
         let mut rest = vec![0; key_bytes + value_bytes];
         self.fill(&mut rest)?;
         let value = rest.split_off(key_bytes);
         let (Ok(key), Ok(value)) = (Key::new(rest), Value::new(value)) else {
-            return self.corrupt("a record has no key");
+            return self.corrupt("record has an invalid key or value");
         };
         let record = Record {
             value,
@@ -264,7 +264,7 @@ impl PartReader {
             let more = more.context(IoSnafu { what: "read", path: &self.path })?;
             let is_same = hex(&std::mem::take(&mut self.sha).finalize()) == self.part.sha256;
             if more > 0 || self.bytes != self.part.bytes || !is_same {
-                return self.corrupt("its content differs from the checksum in the manifest");
+                return self.corrupt("checksum does not match the manifest");
             }
             return Ok(None);
         }
@@ -278,7 +278,7 @@ impl PartReader {
     pub fn fill(&mut self, into: &mut [u8]) -> Result<(), BackupError> {
         match self.file.read_exact(into) {
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-                self.corrupt("it ends too early")
+                self.corrupt("unexpected end of file")
             }
             read => {
                 read.context(IoSnafu { what: "read", path: &self.path })?;

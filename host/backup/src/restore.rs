@@ -70,7 +70,8 @@ impl Restorable {
             };
             if before.policy != functions.policy && restore_point.time.get() < last.until {
                 let [from, to] = [last.after, last.until].map(|it| exact_time(Timestamp::new(it)));
-                let line = format!("the access policy is that of {to}; it changed after {from}");
+                let line =
+                    format!("the access policy is restored as of {to}; it changed after {from}");
                 functions.differences.push(line);
             }
         }
@@ -123,7 +124,8 @@ impl Restorable {
                 let mut candidates = (2..).map(|number| format!("{stem}-{number}"));
                 let free = candidates.find(|it| taken.insert(it.clone())).unwrap_or_default();
                 differences.push(format!(
-                    "schedule {name} at {key} is restored as {free}: its name is taken on {shard}"
+                    "schedule {name} at {key} was renamed to {free}: the name is already in use on \
+                     {shard}"
                 ));
                 *name = free;
             }

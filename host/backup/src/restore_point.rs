@@ -149,7 +149,7 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<RestorePoint, Backup
         false => between(&changes, manifest.time, time)?.ok_or_else(no_restore_point)?,
     };
     for segment in &segments {
-        let reason = "it has changes of another cluster";
+        let reason = "it contains changes from a different cluster";
         ensure!(
             segment.cluster == manifest.cluster,
             CorruptSnafu { path: changes.directory(), reason }

@@ -183,7 +183,7 @@ pub fn check_reads(
 /// Returns a local failure if this binary does not support the profile.
 fn check_runs(functions: &dyn Functions, profile: ProfileId) -> Result<(), HostError> {
     let what =
-        || format!("the shard's functions run with {profile}, which this binary does not know");
+        || format!("the shard's functions require {profile}, which this binary does not support");
     match functions.runs(profile) {
         true => Ok(()),
         false => Err(HostError::new("applying", what() + ": install a newer version of Aspen")),

@@ -33,7 +33,7 @@ pub struct Key {
 
 /// The error for an invalid [`Key`] length.
 #[derive(Clone, Snafu, PartialEq, Eq)]
-#[snafu(display("key is {bytes} bytes, allowed are 1 to {KEY_BYTES_MAX}"))]
+#[snafu(display("key is {bytes} bytes; the valid range is 1 to {KEY_BYTES_MAX}"))]
 pub struct KeyError {
     bytes: usize,
 }
@@ -125,7 +125,7 @@ pub struct Value(Bytes);
 
 /// The error for an invalid [`Value`] length.
 #[derive(Clone, Snafu, PartialEq, Eq)]
-#[snafu(display("value is {bytes} bytes, limit is {VALUE_BYTES_MAX}"))]
+#[snafu(display("value is {bytes} bytes; the limit is {VALUE_BYTES_MAX}"))]
 pub struct ValueError {
     bytes: usize,
 }
@@ -295,7 +295,7 @@ mod tests {
         }
         assert!(Value::new(vec![0; VALUE_BYTES_MAX]).is_ok());
         let error = Value::new(vec![0; VALUE_BYTES_MAX + 1]).unwrap_err();
-        assert_eq!(error.to_string(), "value is 1048577 bytes, limit is 1048576");
+        assert_eq!(error.to_string(), "value is 1048577 bytes; the limit is 1048576");
     }
 
     #[test]

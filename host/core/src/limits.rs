@@ -287,7 +287,8 @@ const _: () = assert!(VALUE_BYTES_MAX <= VALUES_BEFORE_BYTES_MAX);
 // Includes two keys: the call's routing key, and one that it should not have accessed.
 const _: () =
     assert!(SCHEDULES_MAX * (SCHEDULE_ARGS_BYTES_MAX + 2 * KEY_BYTES_MAX + 512) < 7 << 20);
-const _: () = assert!(PROPOSAL_ENTRIES_MAX <= u8::MAX as usize, "a pack counts in one byte");
+const _: () =
+    assert!(PROPOSAL_ENTRIES_MAX <= u8::MAX as usize, "the batch length must fit in one byte");
 const _: () = assert!(VALS_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX <= TXN_BYTES_MAX);
 const _: () = assert!(SESSION_BYTES_MAX > RESULTS_BYTES_MAX + TXN_OPS_MAX * 64);

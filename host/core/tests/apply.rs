@@ -82,7 +82,10 @@ fn conflict_names_every_failed_read_and_writes_nothing() {
         mod_revision: Revision::new(revision),
     };
     assert_eq!(found, [("a".to_string(), actual(1, 1)), ("b".to_string(), actual(0, 0))]);
-    assert_eq!(conflicts[0].to_string(), "key a: expected absent, is version 1 of mod revision 1");
+    assert_eq!(
+        conflicts[0].to_string(),
+        "key a: expected absent, found version 1 at mod revision 1"
+    );
     assert_eq!(shard.numbers("c"), None);
 }
 

@@ -51,13 +51,13 @@ fn removal_that_lowers_the_fault_tolerance_needs_force() {
     let alive = (1..=4).map(NodeId::new).collect();
     let remove = |node, force| PlacementChange::RemoveNode { node: NodeId::new(node), force };
     let refused = placement.change(&remove(1, false), &alive).unwrap_err().to_string();
-    assert!(refused.starts_with("n1 is healthy and n5 does not answer"), "{refused}");
+    assert!(refused.starts_with("n1 is healthy but n5 is unreachable"), "{refused}");
     placement.clone().change(&remove(5, false), &alive).unwrap();
     placement.change(&remove(1, true), &alive).unwrap();
 
     let mut three = Placement::initial((1..=3).map(node), 4, 3).unwrap();
     let refused = three.change(&remove(1, false), &alive).unwrap_err().to_string();
-    assert!(refused.contains("only 2 of its replicas"), "{refused}");
+    assert!(refused.contains("replica count to 2"), "{refused}");
 }
 
 #[test]
@@ -149,13 +149,16 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
     let elsewhere = address(2).replace("4002", "4999");
     // s0 is on n1, n2 and n3.
     for (change, error) in [
-        (to(s0, Some(2), 1), "s0 has a replica on n1 already"),
+        (to(s0, Some(2), 1), "s0 already has a replica on n1"),
         (to(s0, Some(5), 4), "s0 has no replica on n5"),
         (to(s9, None, 4), "shard s9"),
         (to(s0, None, 7), "node n7"),
         (PlacementChange::RemoveNode { node: id(9), force: true }, "node n9"),
         (add("nonsense"), "\"nonsense\" is not a node address (hex@host:port)"),
-        (add(&elsewhere), &format!("that key is node n2 at {}; remove it first", address(2))),
+        (
+            add(&elsewhere),
+            &format!("key already belongs to node n2 at {}; remove it first", address(2)),
+        ),
     ] {
         let before = placement.clone();
         let refused = placement.change(&change, &alive).map_err(|error| error.to_string());
@@ -173,7 +176,7 @@ fn removal_without_majority_is_refused_with_its_reason() {
     let alive = BTreeSet::from([id(2), id(3)]);
     let refused =
         placement.change(&PlacementChange::RemoveNode { node: id(2), force: true }, &alive);
-    let text = "without n2 only 1 of 2 replicas of s0 would answer: no majority";
+    let text = "removing n2 would leave 1 of 2 replicas of s0 reachable: no quorum";
     assert_eq!(refused.unwrap_err().to_string(), text);
     // The one that is gone can be removed.
     placement.change(&PlacementChange::RemoveNode { node: id(1), force: true }, &alive).unwrap();

@@ -164,7 +164,7 @@ fn every_kind_of_write_is_one_transaction() {
     let gone = WriteCommand::CompareAndDelete { key: a(), expected: 1.into() };
     assert_eq!(
         conflicts(shard.write(gone)),
-        ["key a: expected version 1, is version 2 of mod revision 2"]
+        ["key a: expected version 1, found version 2 at mod revision 2"]
     );
     let conditions = vec![read("a", 2.into()), read("b", 9.into())];
     let operations = vec![set("c", "1").into()];
@@ -189,9 +189,9 @@ fn range_read_notices_writes_creations_and_removals() {
     shard.transact(vec![], vec![delete("p/1")]);
     shard.transact(vec![], vec![set("p/2", "y")]);
     let want = [
-        "key p/2: expected unchanged since revision 1, is version 2 of mod revision 5",
-        "key p/3: expected unchanged since revision 1, is version 1 of mod revision 3",
-        "key p/1: expected unchanged since revision 1, is absent",
+        "key p/2: expected unchanged since revision 1, found version 2 at mod revision 5",
+        "key p/3: expected unchanged since revision 1, found version 1 at mod revision 3",
+        "key p/1: expected unchanged since revision 1, found no key",
     ];
     assert_eq!(conflicts(shard.check(unchanged(range(), 1))), want);
     assert_eq!(conflicts(shard.check(unchanged(range(), 3))).len(), 2);

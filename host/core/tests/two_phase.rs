@@ -328,7 +328,7 @@ fn txn_cross_shard_refuses_what_it_cannot_do() {
     let keys = (0..200).map(|n| Key::try_from(format!("k{n}").as_str()).unwrap());
     let wide = transact(vec![], keys.map(|key| set(&key, "1")).collect());
     let refusal = Split::new(&many, &wide).unwrap_err();
-    assert!(refusal.to_string().ends_with("shards, limit is 16"), "{refusal}");
+    assert!(refusal.to_string().ends_with("shards; the limit is 16"), "{refusal}");
 }
 
 #[test]

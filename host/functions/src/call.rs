@@ -152,7 +152,7 @@ impl Call<'_> {
 
     fn export(&mut self, instance: &Instance) -> wasmtime::Result<Func> {
         let function = instance.get_func(&mut self.store, self.function.index);
-        let missing = || HostError::new("finding an export that was there", "it is gone");
+        let missing = || HostError::new("looking up a validated export", "export not found");
         Ok(function.ok_or_else(|| CallStop::Machine(missing()))?)
     }
 

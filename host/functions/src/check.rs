@@ -69,7 +69,7 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
         check_import(types.as_ref(), name, || Toolchain::of(bytes))?;
     }
     if let Some(function) = &counts.origins.exported_import {
-        return UnsupportedSnafu { function, why: "it is an import, exported again" }.fail();
+        return UnsupportedSnafu { function, why: "it is a re-exported import" }.fail();
     }
     let functions = exports(types.as_ref(), &counts.exports)?;
     ensure!(!functions.is_empty(), NoFunctionSnafu);
@@ -125,7 +125,7 @@ mod tests {
             );
         };
         takes("(map string u32)", "i32 i32", &["it uses a map", "list<tuple<K, V>>"]);
-        takes("(list u8 4)", "i32 i32 i32 i32", &["a list of fixed length", "a tuple"]);
+        takes("(list u8 4)", "i32 i32 i32 i32", &["a fixed-length list", "a tuple"]);
         takes("(future u32)", "i32", &["it uses a future or a stream", "use a list"]);
         takes("(stream u8)", "i32", &["it uses a future or a stream", "use a list"]);
     }
@@ -169,7 +169,7 @@ mod tests {
                 (func $f (canon lift (core func $i "run")))"#;
             refuses(&format!("(component (component {inside}) {run})"), &[words]);
         };
-        holds("(core module)", "another component with code of its own");
+        holds("(core module)", "a nested component with its own code");
         holds("(import \"f\" (func))", "export functions from the world itself");
     }
 

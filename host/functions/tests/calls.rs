@@ -303,7 +303,7 @@ fn functions_upload_check_names_the_thing() {
     let unknown = r#"(component (import "aspen:function/context@0.1.0"
         (instance (export "clock" (func (result u64))))))"#;
     has(&wasm(unknown), &["clock: func() -> u64"]);
-    has(&wasm("(component (component))"), &["another component"]);
+    has(&wasm("(component (component))"), &["a nested component"]);
     let resource = r#"(component (type $r (resource (rep i32))) (export $e "thing" (type $r))
         (core module $m (func (export "run") (param i32))) (core instance $i (instantiate $m))
         (func (export "run") (param "r" (own $e)) (canon lift (core func $i "run"))))"#;
@@ -364,9 +364,9 @@ fn functions_upload_check_bounds_what_is_compiled() {
     has(&run(&"nop ".repeat(70_000)), "bytes in one function");
     has(&run(&format!("(local {})", "i32 ".repeat(1001))), "1001 locals in one function");
     has(&run(&format!("{} {}", "block ".repeat(300), "end ".repeat(300))), "nested blocks");
-    has(&format!("(memory 257) {}", run("")), "bytes of memory at the start");
+    has(&format!("(memory 257) {}", run("")), "bytes of memory; the limit");
     has(&format!("(table 20001 funcref) {}", run("")), "elements in one table");
-    has(&format!("{} {}", run(""), "(func) ".repeat(10_001)), "functions, limit is 10000");
+    has(&format!("{} {}", run(""), "(func) ".repeat(10_001)), "functions; the limit is 10000");
     has(&format!("{} {}", run(""), "(global i32 (i32.const 0)) ".repeat(1001)), "globals");
     has(&format!("(memory 1) (memory 1) {}", run("")), "memories");
     let four = "(core instance (instantiate $m)) ".repeat(4);

@@ -251,7 +251,10 @@ fn functions_keys_and_values_have_their_lengths() {
     assert_fault(&put(1025, 1), GuestFault::KeyOrValueLength);
     assert_fault(&put(1, (1 << 20) + 1), GuestFault::KeyOrValueLength);
     let cause = put(1025, 1).cause.unwrap();
-    assert!(cause.starts_with("key is 1025 bytes, allowed are 1 to 1024; it starts"), "{cause}");
+    assert!(
+        cause.starts_with("key is 1025 bytes; the valid range is 1 to 1024; it starts"),
+        "{cause}"
+    );
     assert_fault(&put(1, 40 << 16), GuestFault::KeyOrValueLength);
 }
 

@@ -136,9 +136,9 @@ async fn create(
 ) -> Result<Vec<BoundServer>, ServerError> {
     check_shards(shards)?;
     check_factor(factor)?;
-    let count = format!("a development cluster has 1 to {DEV_NODES_MAX} nodes, not {nodes}");
+    let count = format!("a development cluster must have 1 to {DEV_NODES_MAX} nodes, not {nodes}");
     ensure!((1..=DEV_NODES_MAX).contains(&nodes), MismatchSnafu { reason: count });
-    let half = format!("{} was left half made; delete it and start again", dir.display());
+    let half = format!("{} is only partially initialized; delete it and try again", dir.display());
     let is_half = directory(dir, 1).join("node.json").exists();
     ensure!(!is_half, MismatchSnafu { reason: half });
     let mut bound = vec![];
@@ -176,7 +176,7 @@ async fn reopen(
     same_shards(dir, made.shards, shards)?;
     if let Some(wanted) = factor.filter(|wanted| *wanted != made.factor) {
         let made = made.factor;
-        let reason = format!("{} was made with {made} replicas, not {wanted}", dir.display());
+        let reason = format!("{} was created with {made} replicas, not {wanted}", dir.display());
         return MismatchSnafu { reason }.fail();
     }
     let mut bound = vec![];

@@ -121,8 +121,10 @@ pub async fn join_within(
     if directory.is_occupied() {
         let (has, wanted) = (directory.identity()?.cluster, ticket.cluster());
         let dir = dir.display();
-        let reason =
-            format!("{dir} has a node of cluster {has:032x}, the ticket is of {wanted:032x}");
+        let reason = format!(
+            "{dir} belongs to cluster {has:032x}, but the ticket is for cluster \
+                {wanted:032x}"
+        );
         ensure!(has == wanted, MismatchSnafu { reason });
         return resume(directory, listen_config).await;
     }

@@ -62,7 +62,7 @@ pub fn advertised(text: &str) -> Result<Address, String> {
         },
     };
     match address.socket().is_some_and(|addr| addr.ip().is_unspecified()) {
-        true => Err(format!("{text} stands for every address of a machine, so nobody can dial it")),
+        true => Err(format!("{text} is a wildcard address and cannot be advertised")),
         false => Ok(address),
     }
 }
@@ -81,8 +81,8 @@ impl ListenConfig {
         let advertise = self.advertise.or(had_advertised);
         if bind.ip().is_unspecified() && advertise.is_none() {
             return Err(format!(
-                "--listen {bind} is not an address that others can dial: say with --advertise \
-                 under which host name or IP address they reach this machine"
+                "--listen {bind} is a wildcard address: use --advertise to specify this machine's \
+                 host name or IP address"
             ));
         }
         Ok(NodeAddresses { bind, advertise })

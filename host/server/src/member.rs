@@ -121,6 +121,6 @@ pub fn keep_ticket(server: &Server) {
     if let Err(error) =
         kept.map_err(ServerError::from).and_then(|it| write_ticket(&dir.join("ticket"), &it))
     {
-        tracing::warn!("the ticket is not up to date: {error}");
+        tracing::warn!("cannot update the ticket: {error}");
     }
 }

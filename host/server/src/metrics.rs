@@ -49,13 +49,14 @@ pub fn text_of(nodes: Vec<NodeMetrics>, format: Format) -> Result<String, fmt::E
 /// Returns the metric for a continuous backup that is complete up to `time`, in text format 0.0.4.
 pub fn text_of_backup(time: Timestamp) -> String {
     let name = "aspen_backup_saved_timestamp_seconds";
-    let help = "The latest moment that a continuous backup can restore.";
+    let help = "Latest point in time that the continuous backup can restore.";
     format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {}\n", time.get() / 1000)
 }
 
 /// Returns the number of problems that each health check has found, in the text format 0.0.4.
 pub fn text_of_checks(checks: impl Iterator<Item = (&'static str, usize)>) -> String {
-    let (name, help) = ("aspen_check_problems", "Problems that a check of `aspen status` finds.");
+    let (name, help) =
+        ("aspen_check_problems", "Number of problems found by each `aspen status` check.");
     let lines = checks.map(|(check, count)| format!("{name}{{check=\"{check}\"}} {count}\n"));
     format!("# HELP {name} {help}\n# TYPE {name} gauge\n{}", lines.collect::<String>())
 }
@@ -174,26 +175,25 @@ impl Nodes {
 
     fn nodes(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let info = |node: &NodeMetrics| (with(of(node), "version", node.version.clone()), 1.0);
-        gauges(out, "build_info", "The version of a node's binary.", self.0.iter().map(info))?;
+        gauges(out, "build_info", "Version of the node's binary.", self.0.iter().map(info))?;
         let up = self.each(|node| node.up_ms as f64 / 1e3);
         gauges(out, "uptime_seconds", "Time since the node started.", up)?;
-        let help = "Time by which the machine's clock is ahead of most nodes; 0 up to a second.";
+        let help = "Clock offset from the majority of nodes; 0 if within one second.";
         let ahead = self.each(|node| node.clock_ahead_ms as f64 / 1e3);
         gauges(out, "clock_ahead_seconds", help, ahead)?;
-        let help = "Time of each commit of the log, with its fsync.";
+        let help = "Log commit latency, including fsync.";
         let commits = self.0.iter().map(|node| (of(node), &node.log_commits));
         histograms(out, "log_commit_duration_seconds", help, commits)
     }
 
     fn activity(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let each = || self.0.iter().map(|node| (of(node), &node.activity));
-        let help = "Time of each flush of a state's memtables to its file, with the rests of a \
-            quiet node.";
+        let help = "Memtable flush duration, including throttling.";
         histograms(out, "flush_duration_seconds", help, each().map(|(of, it)| (of, &it.flushes)))?;
-        let help = "Time of each copy of a state for a snapshot.";
+        let help = "Time spent copying the state for a snapshot.";
         let snapshots = each().map(|(of, it)| (of, &it.snapshots));
         histograms(out, "snapshot_duration_seconds", help, snapshots)?;
-        let help = "Time by which a watch is behind its shard, at the end of each page of changes.";
+        let help = "Watch lag, measured after each page of changes.";
         histograms(out, "watch_lag_seconds", help, each().map(|(of, it)| (of, &it.watch_lag)))?;
         let peers = each().flat_map(|(of, it)| {
             it.peer_lag.iter().map(move |(peer, lag)| {
@@ -203,7 +203,7 @@ impl Nodes {
         gauges(
             out,
             "peer_lag_entries",
-            "Entries that a peer lacks, of the shards that the node leads.",
+            "Replication lag per peer, in entries, for the shards that this node leads.",
             peers,
         )
     }
@@ -218,41 +218,41 @@ impl Nodes {
             ];
             parts.map(|(part, bytes)| (with(of(node), "part", part), bytes as f64))
         };
-        let help = "Bytes that a node's files take on its disk.";
+        let help = "Disk space used by the node, in bytes.";
         gauges(out, "disk_bytes", help, self.0.iter().flat_map(parts))?;
-        let help = "Bytes of log entries that a node keeps.";
+        let help = "Size of the retained log entries, in bytes.";
         gauges(out, "log_entries_bytes", help, self.each(|node| node.disk.log as f64))?;
-        let help = "Bytes of log entries above which a node makes snapshots to delete them.";
+        let help = "Log size in bytes that triggers snapshots and log compaction.";
         gauges(out, "log_entries_limit_bytes", help, self.each(|node| node.disk.log_max as f64))
     }
 
     fn replicas(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let flag = |is_true: bool| if is_true { 1.0 } else { 0.0 };
-        let help = "1 if the replica knows a leader of its shard.";
+        let help = "1 if the replica's shard has a known leader.";
         let led = self.each_replica(|_, replica| flag(replica.leader.is_some()));
         gauges(out, "shard_has_leader", help, led)?;
         let help = "1 on the node that leads the shard.";
         let leads = self.each_replica(|node, replica| flag(replica.leader == Some(node.node)));
         gauges(out, "shard_leads", help, leads)?;
-        let help = "1 if the replica has stopped, or does not run yet.";
+        let help = "1 if the replica has stopped or has not started yet.";
         let failed = self.each_replica(|_, replica| flag(replica.failed.is_some()));
         gauges(out, "replica_failed", help, failed)?;
-        let help = "Raft's term: it rises with each election.";
+        let help = "Current Raft term.";
         gauges(out, "shard_term", help, self.each_replica(|_, replica| replica.term as f64))?;
-        let help = "Entries that the replica has applied; a pack of requests counts as one.";
+        let help = "Number of log entries applied; a batch counts as one entry.";
         let applied = self.each_replica(|_, replica| replica.applied.get());
         counters(out, "replica_applied_entries", help, applied)?;
-        let help = "Commits of the shard that the replica has applied: its revision.";
+        let help = "Current revision of the replica.";
         let commits = self.each_replica(|_, replica| replica.revision.get());
         counters(out, "shard_commits", help, commits)?;
-        let help = "Entries in the replica's log that it has not applied.";
+        let help = "Number of log entries not yet applied.";
         let lag = self.each_replica(|_, replica| {
             replica.last.get().saturating_sub(replica.applied.get()) as f64
         });
         gauges(out, "replica_lag_entries", help, lag)?;
-        let help = "Keys of the shard.";
+        let help = "Number of keys in the shard.";
         gauges(out, "shard_keys", help, self.each_replica(|_, replica| replica.keys as f64))?;
-        let help = "Bytes of the replica's state on the disk.";
+        let help = "Size of the replica's state on disk, in bytes.";
         gauges(
             out,
             "replica_state_bytes",
@@ -275,13 +275,12 @@ impl Nodes {
             };
             node.requests.iter().flat_map(of_kind).collect::<Vec<_>>()
         };
-        let help = "Requests of clients by their end; failed: not done, for another node leads for \
-            instance.";
+        let help = "Client requests by result; failed includes redirects to the leader.";
         counters(out, "requests", help, self.0.iter().flat_map(ends))?;
         let times = self.0.iter().flat_map(|node| {
             node.requests.iter().map(|it| (with(of(node), "kind", it.kind.name()), &it.micros))
         });
-        let help = "Time from the arrival of a request to its answer.";
+        let help = "Request latency, from arrival to response.";
         histograms(out, "request_duration_seconds", help, times)
     }
 
@@ -310,10 +309,15 @@ impl Nodes {
             }
             calls.extend(ends);
         }
-        let help = "Calls that the node has applied; each replica of a shard applies them.";
+        let help = "Function calls applied by this node; every replica applies each call.";
         counters(out, "function_calls", help, calls)?;
-        counters(out, "function_fuel", "Fuel of those calls, but for faults.", fuel)?;
-        let help = "Time that the node took to apply a call.";
+        counters(
+            out,
+            "function_fuel",
+            "Fuel consumed by calls, excluding those that faulted.",
+            fuel,
+        )?;
+        let help = "Function call execution time.";
         let times = times.iter().map(|(labels, micros)| (labels.clone(), micros));
         histograms(out, "function_duration_seconds", help, times)
     }
@@ -321,16 +325,16 @@ impl Nodes {
     fn principals(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         type Count = fn(&aspen_protocol::ClientUsage) -> u64;
         let counts: [(&str, &str, Count); 4] = [
-            ("principal_requests", "Requests of a principal, of those with the most.", |it| {
-                it.requests
-            }),
-            ("principal_units", "Units of work for a principal.", |it| it.units),
             (
-                "principal_denied",
-                "Requests that took a permission which the principal lacks.",
-                |it| it.denied,
+                "principal_requests",
+                "Requests per principal, for the most active principals.",
+                |it| it.requests,
             ),
-            ("principal_over_budget", "Requests of a principal over its budget.", |it| {
+            ("principal_units", "Work units consumed per principal.", |it| it.units),
+            ("principal_denied", "Requests denied because of a missing permission.", |it| {
+                it.denied
+            }),
+            ("principal_over_budget", "Requests that exceeded the principal's budget.", |it| {
                 it.over_budget
             }),
         ];

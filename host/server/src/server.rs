@@ -53,10 +53,10 @@ pub enum ServerError {
         source: Box<NodeError>,
     },
     /// The function engine failed to start.
-    #[snafu(display("the function engine does not start"))]
+    #[snafu(display("cannot start the function engine"))]
     Engine { source: aspen_functions::EngineError },
     /// The ticket cannot be used.
-    #[snafu(display("the ticket cannot be used: {source}"), context(false))]
+    #[snafu(display("invalid ticket: {source}"), context(false))]
     Ticket { source: aspen_net::TicketError },
     /// The cluster to join cannot be reached.
     #[snafu(display("cannot join: {source}"), context(false))]
@@ -275,8 +275,8 @@ pub(crate) async fn must_be_alone(
     let answers = aspen_node::is_running(&known, &*outsider).await;
     outsider.close().await;
     let reason = format!(
-        "another process runs as node {id} at {}: this directory is a copy and must not be used; \
-         join with an empty one",
+        "another process is running as node {id} at {}: this directory is a copy and must not be \
+         used; join with an empty one",
         known.addr
     );
     snafu::ensure!(!answers, MismatchSnafu { reason });
@@ -311,7 +311,7 @@ pub fn check_shards(shards: u16) -> Result<(), ServerError> {
 
 /// Checks that a shard has 1, 3 or 5 replicas.
 pub fn check_factor(factor: u8) -> Result<(), ServerError> {
-    let reason = format!("a shard has 1, 3 or 5 replicas, not {factor}");
+    let reason = format!("replication factor must be 1, 3 or 5, not {factor}");
     let is_one = aspen_core::limits::REPLICATION_FACTORS.contains(&factor);
     snafu::ensure!(is_one, MismatchSnafu { reason });
     Ok(())
@@ -320,7 +320,7 @@ pub fn check_factor(factor: u8) -> Result<(), ServerError> {
 /// Checks that `wanted`, if given, equals `made`, the fixed shard count of `dir`.
 pub fn same_shards(dir: &Path, made: u16, wanted: Option<u16>) -> Result<(), ServerError> {
     let Some(wanted) = wanted.filter(|wanted| *wanted != made) else { return Ok(()) };
-    let reason = format!("{} was made with {made} shards, not {wanted}", dir.display());
+    let reason = format!("{} was created with {made} shards, not {wanted}", dir.display());
     MismatchSnafu { reason }.fail()
 }
 

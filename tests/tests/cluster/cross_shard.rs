@@ -381,7 +381,7 @@ async fn cluster_cross_shard_refuses_what_touches_too_many() {
     let WriteError::Refusal { refusal: Refusal::TooManyShards { shards: 17 } } = error else {
         panic!("{error}")
     };
-    assert_eq!(error.to_string(), "transaction touches 17 shards, limit is 16");
+    assert_eq!(error.to_string(), "transaction spans 17 shards; the limit is 16");
     for shard in 0..20 {
         assert_eq!(text(&client, &of(shard)).await, None, "nothing of it was done");
     }

@@ -204,17 +204,17 @@ async fn cluster_oversized_requests_are_refused_and_others_continue() {
     let long = "k".repeat(KEY_BYTES_MAX + 1);
     assert_eq!(
         message(client.put(&long, "v").await.unwrap_err()),
-        "key is 1025 bytes, allowed are 1 to 1024"
+        "key is 1025 bytes; the valid range is 1 to 1024"
     );
     assert!(client.get("").await.is_err());
     assert_eq!(
         message(client.put("k", vec![0; VALUE_BYTES_MAX + 1]).await.unwrap_err()),
-        "value is 1048577 bytes, limit is 1048576"
+        "value is 1048577 bytes; the limit is 1048576"
     );
     let component = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
     assert_eq!(
         message(client.upload("big", component).await.unwrap_err()),
-        "component is 25165825 bytes, limit is 25165824"
+        "component is 25165825 bytes; the limit is 25165824"
     );
     let write = |n: usize| {
         let key = Key::try_from(format!("k{n}").as_str()).unwrap();
@@ -374,7 +374,7 @@ async fn cluster_node_joins_votes_and_leaves() {
     first.stop().await;
     client.put("without the first", "1").await.unwrap();
     let refused = client.remove_node(NodeId::new(2)).await.unwrap_err();
-    assert!(refused.to_string().contains("no majority"), "{refused}");
+    assert!(refused.to_string().contains("no quorum"), "{refused}");
     client.remove_node(NodeId::new(1)).await.unwrap();
     let is_gone =
         |id| move |info: &ClusterInfo| !info.placement.nodes.contains_key(&NodeId::new(id));

@@ -160,11 +160,11 @@ async fn cluster_keys_of_other_shards_fault_unless_the_call_is_cross_shard() {
     let far = other_tag(false);
     let (cluster, client) = start(&[&far, "untagged/"]).await;
     for case in STORE {
-        only_cross_shard(&client, case, &far, "of shard").await;
+        only_cross_shard(&client, case, &far, "on shard").await;
     }
-    only_cross_shard(&client, ("scan", "a b"), "untagged/", "keys on other shards").await;
+    only_cross_shard(&client, ("scan", "a b"), "untagged/", "may span multiple shards").await;
     // The fault names the range, and must be readable although the bound is longer than any key.
-    only_cross_shard(&client, ("scan", ""), &"x".repeat(2000), "keys on other shards").await;
+    only_cross_shard(&client, ("scan", ""), &"x".repeat(2000), "may span multiple shards").await;
     client.close().await;
     cluster.stop().await;
 }
@@ -176,10 +176,16 @@ async fn cluster_tag_rule_holds_on_every_path_whatever_the_data() {
     assert_eq!(run(&client, Path::Apply, "scan", &near).await.as_deref(), Ok("a b"));
     cluster.servers[0].as_ref().unwrap().node().check_tags();
     for case in STORE {
-        only_cross_shard(&client, case, &near, "has another tag").await;
+        only_cross_shard(&client, case, &near, "does not share the call's tag").await;
         assert_eq!(run(&client, Path::Schedule, case.0, HOME).await.as_deref(), Ok(case.1));
     }
-    only_cross_shard(&client, ("scan", ""), &format!("{near}empty/"), "has another tag").await;
+    only_cross_shard(
+        &client,
+        ("scan", ""),
+        &format!("{near}empty/"),
+        "does not share the call's tag",
+    )
+    .await;
     client.close().await;
     cluster.stop().await;
 }

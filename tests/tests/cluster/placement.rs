@@ -228,11 +228,11 @@ async fn placement_changes_that_would_lose_a_majority_are_refused() {
     cluster.stop_node(2).await;
     let before = client.cluster().await.unwrap();
     let refused = client.remove_node(id(2)).await.unwrap_err().to_string();
-    let reason = "without n2 only 1 of 2 replicas of s0 would answer: no majority";
+    let reason = "removing n2 would leave 1 of 2 replicas of s0 reachable: no quorum";
     assert!(refused.contains(reason), "{refused}");
     let refused = client.move_replica(ShardId::new(0), Some(id(2)), id(1)).await;
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("s0 has a replica on n1 already"), "{refused}");
+    assert!(refused.contains("s0 already has a replica on n1"), "{refused}");
     let after = client.cluster().await.unwrap();
     assert_eq!((before.epoch, before.placement), (after.epoch, after.placement));
     // An unresponsive node can be removed.
@@ -388,7 +388,7 @@ async fn placement_two_nodes_with_one_identity_do_not_run() {
     identity["address"]["addr"] = port.to_string().into();
     std::fs::write(&path, identity.to_string()).unwrap();
     let refused = start().await.unwrap_err().to_string();
-    assert!(refused.contains("another process runs as node n3"), "{refused}");
+    assert!(refused.contains("another process is running as node n3"), "{refused}");
     // Changing the node ID in the identity file cannot impersonate another node.
     identity["node"] = 2.into();
     std::fs::write(&path, identity.to_string()).unwrap();
@@ -437,7 +437,7 @@ async fn placement_request_for_what_is_not_there_names_it() {
     let moved = client.move_replica(ShardId::new(9), None, id(1)).await.unwrap_err();
     assert_eq!(refused(moved), "not found: shard s9");
     let only = refused(client.remove_node(id(1)).await.unwrap_err());
-    assert_eq!(only, "n1 is the only node; removing it would end the cluster");
+    assert_eq!(only, "n1 is the only node and cannot be removed");
     client.close().await;
     cluster.stop().await;
 }

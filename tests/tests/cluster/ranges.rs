@@ -80,8 +80,8 @@ async fn cluster_range_that_is_read_again_counts_once() {
     let TransactionError::TransactionRefusal { refusal } = write(1017).await.unwrap_err() else {
         panic!("the limit is 1024")
     };
-    let want =
-        "transaction has 8 reads and 1017 writes, limit is 1024 together: split the transaction";
+    let want = "transaction has 8 reads and 1017 writes; the limit is 1024 in total: split the \
+         transaction";
     assert_eq!(refusal.to_string(), want);
     store.close().await;
 }

@@ -161,14 +161,14 @@ async fn storage_development_cluster_keeps_its_shape() {
     let nodes = start(Some(3), None).await.err().unwrap().to_string();
     assert!(nodes.ends_with("has 2 nodes, not 3"), "{nodes}");
     let shards = start(None, Some(8)).await.err().unwrap().to_string();
-    assert!(shards.ends_with("was made with 1 shards, not 8"), "{shards}");
+    assert!(shards.ends_with("was created with 1 shards, not 8"), "{shards}");
     start(None, None).await.unwrap().stop().await;
     let dir = tempfile::tempdir().unwrap();
     for shards in [0, 257] {
         let refused =
             DevCluster::start(dir.path(), Some(1), Some(shards), None, Timing::default()).await;
         let refused = refused.err().unwrap().to_string();
-        assert_eq!(refused, format!("a cluster has 1 to 256 shards, not {shards}"));
+        assert_eq!(refused, format!("a cluster must have 1 to 256 shards, not {shards}"));
     }
 }
 

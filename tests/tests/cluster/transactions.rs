@@ -41,8 +41,8 @@ async fn cluster_transaction_in_a_chain_commits_or_names_what_changed() {
     assert_eq!(
         names,
         [
-            "key a: expected mod revision 1, is absent",
-            "key b: expected absent, is version 1 of mod revision 2"
+            "key a: expected mod revision 1, found no key",
+            "key b: expected absent, found version 1 at mod revision 2"
         ]
     );
     let present = keys[1].record.as_ref().unwrap();
@@ -54,7 +54,7 @@ async fn cluster_transaction_in_a_chain_commits_or_names_what_changed() {
     let command = TransactionBuilder::new().read("b", 2).write("b", "3").build().unwrap();
     assert!(client.write(command).await.unwrap().succeeded);
     let long = client.transaction().write("k".repeat(1025), "").commit().await.unwrap_err();
-    assert_eq!(long.to_string(), "key is 1025 bytes, allowed are 1 to 1024");
+    assert_eq!(long.to_string(), "key is 1025 bytes; the valid range is 1 to 1024");
     let range = client.transaction().unchanged(.., committed.revision).write("c", "");
     assert!(matches!(range.commit().await.unwrap(), TransactionOutcome::Conflict { .. }));
     store.close().await;
@@ -190,7 +190,7 @@ async fn giving_up_writes_nothing(client: &Client) {
         t.set("", "x");
         Ok(())
     });
-    assert_eq!(bad.await.unwrap_err().to_string(), "key is 0 bytes, allowed are 1 to 1024");
+    assert_eq!(bad.await.unwrap_err().to_string(), "key is 0 bytes; the valid range is 1 to 1024");
     assert!(client.get("never").await.unwrap().is_none());
     let nothing = client.transact(|_| async { Ok(7) }).await.unwrap();
     assert_eq!(nothing.value, 7);
@@ -199,8 +199,8 @@ async fn giving_up_writes_nothing(client: &Client) {
         Ok(())
     });
     let many = many.await.unwrap_err().to_string();
-    let want =
-        "transaction has 0 reads and 1025 writes, limit is 1024 together: split the transaction";
+    let want = "transaction has 0 reads and 1025 writes; the limit is 1024 in total: split the \
+         transaction";
     assert_eq!(many, want);
 }
 
@@ -229,7 +229,7 @@ async fn cluster_leases_end_by_the_leaders_entries() {
         pause().await;
     }
     let zero = client.put_expiring("c", "x", Expiry::After(0)).await.unwrap_err();
-    assert!(zero.to_string().starts_with("time to live is 0 ms"), "{zero}");
+    assert!(zero.to_string().starts_with("TTL is 0 ms"), "{zero}");
     cluster.equal_digests().await;
     client.close().await;
     cluster.stop().await;

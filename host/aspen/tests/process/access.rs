@@ -73,8 +73,8 @@ fn process_function_touches_only_the_keys_in_its_key_scope() {
     node.ok(&["auth", "scope", "ban*", "account/{t}*", "statistics/*"]);
     assert_eq!(open("{t}ada").0, 0);
     let (code, _, errors) = open("ben");
-    let want = "aspen: the function failed: touched account/ben, outside its key scope: see `aspen \
-        auth scope --help`";
+    let want = "aspen: the function failed: accessed account/ben, outside its key scope: see \
+        `aspen auth scope --help`";
     assert_eq!((code, &errors[..]), (7, want));
     let transfer = [
         "call",
@@ -88,9 +88,9 @@ fn process_function_touches_only_the_keys_in_its_key_scope() {
         "--cross-shard",
     ];
     let (code, _, errors) = node.run(&transfer);
-    assert!(code == 7 && errors.contains("touched account/ben"), "{code} {errors}");
+    assert!(code == 7 && errors.contains("accessed account/ben"), "{code} {errors}");
     let query = node.run(&["query", "bank", "balance", "--key", "account/ben", "ben"]);
-    assert!(query.0 == 7 && query.2.contains("touched account/ben"), "{query:?}");
+    assert!(query.0 == 7 && query.2.contains("accessed account/ben"), "{query:?}");
     let listed = node.ok(&["auth"]);
     assert!(listed.ends_with("ban*       account/{t}* statistics/*"), "{listed}");
     node.ok(&["auth", "scope", "ban*", "--everything"]);
@@ -114,13 +114,16 @@ fn process_client_keeps_its_secret_and_its_time_ends() {
     assert_eq!(with(&ticket, &["scan"]).0, 0);
 
     let again = node.run(&["auth", "add", "other", "--role", "reader", "--key", &key]);
-    assert!(again.0 == 1 && again.2.contains("that key is principal reader already"), "{again:?}");
+    assert!(
+        again.0 == 1 && again.2.contains("key already belongs to principal reader"),
+        "{again:?}"
+    );
     let unknown = node.run(&["auth", "remove", "nobody"]);
     assert_eq!((unknown.0, &unknown.2[..]), (4, "aspen: not found: principal nobody"));
     let unknown = node.run(&["auth", "add", "x", "--role", "none"]);
     assert!(unknown.0 == 4 && unknown.2.contains("aspen auth role none"), "{unknown:?}");
     let bad = node.run(&["auth", "role", "x", "eat:cake"]);
-    assert!(bad.0 == 2 && bad.2.contains("such as read:orders/*"), "{bad:?}");
+    assert!(bad.0 == 2 && bad.2.contains("for example read:orders/*"), "{bad:?}");
 
     let file = node.dir.with_file_name("written.ticket");
     let add = ["auth", "add", "written", "--role", "reader", "--ticket", path(&file)];
@@ -160,7 +163,7 @@ fn process_operator_with_the_disk_rescues_a_cluster_without_administrator() {
     assert_eq!(own.0, 4, "there is no list yet: {own:?}");
     let admin = ok(&dir, &["auth", "add", "second", "--role", "admin"]);
     let own = run(&dir, &["auth", "remove", "founder"]);
-    assert!(own.0 == 1 && own.2.contains("let another administrator do it"), "{own:?}");
+    assert!(own.0 == 1 && own.2.contains("another administrator must do so"), "{own:?}");
     ok(Path::new(&admin), &["auth", "remove", "founder"]);
     assert!(run(&dir, &["get", "a"]).0 != 0, "the directory's ticket is a stranger's");
     let busy = run(&dir, &["auth", "rescue", path(&dir)]);

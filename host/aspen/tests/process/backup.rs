@@ -151,7 +151,7 @@ fn process_backup_as_a_stream_has_records_and_settings() {
         assert_eq!(done.status.success(), is_saved, "{done:?}");
         assert_eq!(std::fs::read_dir(&spool).unwrap().count(), 0);
     }
-    node.fails(&format!("backup check {archive}"), 1, "unpack the archive first");
+    node.fails(&format!("backup check {archive}"), 1, "extract the archive first");
     node.fails("backup - --json", 2, "no --json");
     let tar = Command::new("tar").args(["xvf", &archive, "-C", &backup]).output().unwrap();
     assert!(tar.status.success() && tar.stdout.ends_with(b"manifest.json\n"), "{tar:?}");

@@ -129,7 +129,7 @@ fn process_function_may_have_any_name_and_draws_from_the_entry() {
     let component = source.join("numbers.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "numbers"]).0, 0);
     let refused = run(&dir, &["upload", path(&source.join("src/lib.rs")), "--name", "numbers"]);
-    assert!(refused.2.contains("lib.rs: this is not a WebAssembly component"), "{refused:?}");
+    assert!(refused.2.contains("lib.rs: file is not a WebAssembly component"), "{refused:?}");
     let call = |function: &str, args: &[&str]| {
         run(&dir, &[&["call", "numbers", function, "--key", "k"], args].concat()).1
     };
@@ -205,7 +205,7 @@ fn process_build_warns_of_names_that_differ_by_hyphens() {
     std::fs::write(sdk.join("build.py"), "print('twins.wasm')").unwrap();
     std::fs::write(directory.path().join("twins.wasm"), wat::parse_str(text).unwrap()).unwrap();
     let (code, _, errors) = aspen_in(directory.path(), &["build", "twins"]);
-    let want = "aspen: warning: functions foo-bar and foobar differ by hyphens alone";
+    let want = "aspen: warning: functions foo-bar and foobar differ only in hyphens";
     assert!(code == 0 && errors.contains(want), "{code} {errors}");
 }
 
@@ -254,7 +254,7 @@ fn process_build_names_the_function_with_a_type_that_aspen_has_not() {
         assert!(code == 1 && last.contains(&refusal), "{errors}");
     };
     let fixed = "fn pick(x: [u8; 4]) -> u32 { x[0].into() }";
-    check("func(x: list<u8, 4>) -> u32", fixed, "it uses a list of fixed length: use a tuple");
+    check("func(x: list<u8, 4>) -> u32", fixed, "it uses a fixed-length list: use a tuple");
     let later = "async fn pick(x: u32) -> u32 { x }";
-    check("async func(x: u32) -> u32", later, "it is asynchronous: leave out `async`");
+    check("async func(x: u32) -> u32", later, "it is asynchronous: remove `async`");
 }

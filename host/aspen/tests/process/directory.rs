@@ -105,7 +105,7 @@ fn process_directory_of_a_refused_start_is_left_as_it_was() {
     let join = ["--timeout", "1", "--join", path(&first)];
     for (args, code, expect) in [
         (&[][..], 1, "holds no Aspen node"),
-        (&["--init", "--shards", "0"], 1, "a cluster has 1 to 256 shards"),
+        (&["--init", "--shards", "0"], 1, "a cluster must have 1 to 256 shards"),
         (&["--init", "--listen", &taken], 1, "cannot bind"),
         (&join, 3, "no answer from the cluster within 1s"),
     ] {

@@ -158,7 +158,7 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
     let removed = |file: &Path| std::fs::remove_file(file).unwrap();
     let faults = [
         (segment.as_str(), removed as fn(&Path), "is missing"),
-        (&segment, changed, "differs from its checksum"),
+        (&segment, changed, "checksum mismatch"),
         ("base-1/shard-0.1.records.gz", removed, "shard-0.1.records.gz"),
     ];
     for (number, (file, fault, reason)) in faults.into_iter().enumerate() {
@@ -233,5 +233,5 @@ fn process_second_backup_into_one_directory_is_refused() {
     let (node, root) = (Node::start(1), tempfile::tempdir().unwrap());
     let first = std::fs::File::open(root.path()).unwrap();
     first.lock().unwrap();
-    refused(&node, &["backup", path(root.path())], "another `aspen backup` writes");
+    refused(&node, &["backup", path(root.path())], "another `aspen backup` process is writing");
 }

@@ -168,7 +168,7 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
     drop(follower);
 
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.contains("as of every moment from "), "{checked}");
+    assert!(checked.contains("as of any time from "), "{checked}");
     for (number, (time, then)) in moments.iter().enumerate() {
         assert_eq!(&read_by_python(&[path(&backup), &time.get().to_string()]), then, "{number}");
         let at = format!("--at {} --json", text(*time));
@@ -260,7 +260,11 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     let (before, _) = moment(&node);
     let follower = Follower::start(&node, &backup, &[]);
     follower.whole();
-    refused(&node.dir, &["backup", "follow", path(&backup)], "another `aspen backup` writes");
+    refused(
+        &node.dir,
+        &["backup", "follow", path(&backup)],
+        "another `aspen backup` process is writing",
+    );
     let mut times = vec![];
     for value in 0..3 {
         node.ok(&["put", "k", &value.to_string()]);
@@ -278,11 +282,11 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
         );
         assert!(!Path::new(data).exists(), "{reason}");
     };
-    restore(&backup, before, "it has every moment from");
-    restore(&backup, times[2].after(3_600_000), "it has every moment from");
+    restore(&backup, before, "it covers any time from");
+    restore(&backup, times[2].after(3_600_000), "it covers any time from");
 
     let other = Node::start(2);
-    refused(&other.dir, &["backup", "follow", path(&backup)], "is a backup of another cluster");
+    refused(&other.dir, &["backup", "follow", path(&backup)], "is a backup of a different cluster");
     refuses_foreign_files(&backup, &other);
     std::fs::create_dir(at("mine")).unwrap();
     std::fs::write(at("mine").join("letter"), "dear").unwrap();
@@ -302,7 +306,7 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
         |file: &&PathBuf| std::fs::read_to_string(file).unwrap().contains(".changes.gz");
     let changed: Vec<&PathBuf> = found.iter().filter(has_change).collect();
     std::fs::remove_file(changed[1]).unwrap();
-    restore(&holed, times[2], "it has every moment from");
+    restore(&holed, times[2], "it covers any time from");
 
     let corrupt = at("corrupt");
     copy(&backup, &corrupt);
@@ -321,19 +325,14 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
     let begun = backup.with_file_name("begun");
     copy(&backup.join("base-1"), &begun);
     std::fs::rename(begun.join("manifest.json"), begun.join("begun.json")).unwrap();
-    refused(&other.dir, &["backup", path(&begun)], "a backup of another cluster");
+    refused(&other.dir, &["backup", path(&begun)], "a backup of a different cluster");
 
     // Every restore reads the newest segment.
     let name = |number: u64| format!("changes/segment-{number}.json");
     let newest = (1..).map(name).take_while(|file| backup.join(file).exists()).last().unwrap();
     for (file, field, value, reason) in [
-        (
-            "base-1/manifest.json",
-            "cluster",
-            Json::from("07".repeat(16)),
-            "changes of another cluster",
-        ),
-        (newest.as_str(), "number", Json::from(0), "is corrupt: it is segment 0"),
+        ("base-1/manifest.json", "cluster", Json::from("07".repeat(16)), "a different cluster"),
+        (newest.as_str(), "number", Json::from(0), "is corrupt: unexpected segment number 0"),
     ] {
         let (edited, data) = (backup.with_file_name(field), backup.with_file_name("never"));
         copy(backup, &edited);
@@ -370,7 +369,11 @@ fn process_backup_that_is_encrypted_needs_its_key() {
         [(&once, "under the stone"), (&all, "in the well")].iter().enumerate()
     {
         let backup = path(backup);
-        refused(directory.path(), &["backup", "check", backup], "is encrypted: give the file");
+        refused(
+            directory.path(),
+            &["backup", "check", backup],
+            "is encrypted: specify the secret key",
+        );
         refused(
             directory.path(),
             &["backup", "check", backup, "--key-file", path(&other)],

@@ -94,7 +94,7 @@ fn process_fault_is_reported_in_words_and_counted_by_itself() {
     for name in ["f", "g"] {
         assert_eq!(run(&dir, &["upload", path(&file), "--name", name]).0, 0);
     }
-    let cause = "called too deep, beyond 65536 slots";
+    let cause = "call stack overflow: exceeded 65536 slots";
     let (code, _, errors) = run(&dir, &["call", "f", "deep", "--key", "k"]);
     assert!(code != 0 && errors.contains(&format!("the function failed: {cause}")), "{errors}");
     let (_, logs, _) = run(&dir, &["function", "logs"]);
@@ -122,13 +122,16 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
         &["call", "f", "touch", "{a}/1", "--dry-run"],
     ] {
         let (code, _, errors) = call(command, "{b}/1");
-        assert!(code == 7 && errors.contains("has another tag"), "{command:?}: {errors}");
+        assert!(
+            code == 7 && errors.contains("does not share the call's tag"),
+            "{command:?}: {errors}"
+        );
     }
     assert_eq!(call(&["call", "f", "touch", "{a}/1", "--cross-shard"], "{b}/1").1, "false");
     server.interrupt();
 
     let refused = Server::try_start(&["dev", path(&dir), "--replicas", "5"]).err().unwrap();
-    assert!(refused.contains("was made with 3 replicas, not 5"), "{refused}");
+    assert!(refused.contains("was created with 3 replicas, not 5"), "{refused}");
 }
 
 /// Calls replay against historical state. On current state, reopening an account would fail.

@@ -52,11 +52,11 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     assert_eq!(with(&old, "put code 1 --ttl 1h").0, 0);
     let new = node.does("auth rotate ada");
     assert!(node.does("auth").contains("(old key until "));
-    node.fails("auth rotate ada", 1, "two valid keys already");
+    node.fails("auth rotate ada", 1, "already has two valid keys");
     assert!([&old, &new].iter().all(|ticket| with(ticket, "get code").0 == 0));
     node.does("auth rotate ada --finish");
     assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (1, 0));
-    node.fails("auth rotate founder --overlap 0s", 1, "nobody takes their own permissions");
+    node.fails("auth rotate founder --overlap 0s", 1, "cannot revoke your own permissions");
     let initial_admin = node.does("auth rotate founder");
     assert_eq!(with(&initial_admin, "auth rotate founder --finish").0, 0);
     assert_eq!(node.run(&["get", "code"]).0, 1, "the first ticket is revoked");
@@ -190,7 +190,7 @@ fn process_restore_keeps_a_tenants_schedules_of_one_name_and_reports_its_limits(
     node.does(&format!("backup {backup}"));
     let (code, _, report) =
         node.run(&["backup", "restore", &backup, "--shards", "1", "--data", &data]);
-    assert!(code == 0 && report.contains("is restored as job-2"), "{report}");
+    assert!(code == 0 && report.contains("was renamed to job-2"), "{report}");
     assert!(report.contains("auth add eve --role app --budget 700 --expires 259"), "{report}");
     let _server = Server::start(&["node", "--data", &data]);
     assert_ne!(schedule(&data, "job")["key"], schedule(&data, "job-2")["key"]);

@@ -21,7 +21,7 @@ fn lose_the_replacement(options: &[&str], before_its_loss: impl Fn(&[PathBuf])) 
     ok(&dirs[0], &["auth", "role", "reader", "read"]);
     servers.pop().unwrap().kill();
     let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "2"]);
-    assert!(code != 0 && refusal.contains("majority"), "{refusal}");
+    assert!(code != 0 && refusal.contains("quorum"), "{refusal}");
     let replacement = start(&dirs[3], &[&["--join", path(&dirs[0])], options].concat());
     before_its_loss(&dirs);
     replacement.kill();
@@ -43,7 +43,7 @@ fn process_cluster_survives_a_node_that_joins_beside_a_dead_one_and_dies() {
             ok(&dirs[3], &["auth", "role", role, "read"]);
         }
         let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "4"]);
-        assert!(code != 0 && refusal.contains("n3 does not answer"), "{refusal}");
+        assert!(code != 0 && refusal.contains("n3 is unreachable"), "{refusal}");
     });
 }
 
@@ -75,7 +75,7 @@ fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
     until_healthy(&dirs[leader]);
     // A later leader would not know what the follower had acknowledged.
     if of_shard(&dirs[leader], "term") == term {
-        follower.says("s0: the log went backwards");
+        follower.says("s0: log entries were lost");
     }
     third.interrupt();
     ok(&dirs[leader], &["put", "k3", "by the leader and the restored follower"]);

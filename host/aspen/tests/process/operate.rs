@@ -55,7 +55,7 @@ fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
     assert_eq!(run(&dir, &["backup", path(&backup)]).0, 0);
     let (code, reported, errors) = run(&dir, &["cluster", "doctor", "--backup", path(&backup)]);
     assert_eq!((code, &errors[..]), (0, ""), "{reported}");
-    assert!(reported.starts_with("all is well: nodes 1, shards 2\n"), "{reported}");
+    assert!(reported.starts_with("cluster is healthy: nodes 1, shards 2\n"), "{reported}");
     assert!(
         reported.contains("\nadvice: one node: ") && !reported.contains("paused"),
         "{reported}"
@@ -184,6 +184,6 @@ fn process_status_of_a_client_over_its_budget_invents_no_outage() {
     for _ in 0..3 {
         let (code, status, errors) = run(&ticket, &["--timeout", "2s", "status"]);
         let is_reported = code == 0 || errors.contains("budget") || errors.contains("gave up");
-        assert!(is_reported && !status.contains("majority"), "{code} {status} {errors}");
+        assert!(is_reported && !status.contains("quorum"), "{code} {status} {errors}");
     }
 }

@@ -90,11 +90,7 @@ fn process_placement_that_cannot_be_is_refused_by_name() {
     refused(&["remove-node", "9"], 4, "aspen: not found: node n9");
     refused(&["move", "9", "--to", "1"], 4, "aspen: not found: shard s9");
     refused(&["move", "0", "--to", "9"], 4, "aspen: not found: node n9");
-    refused(
-        &["remove-node", "1"],
-        1,
-        "aspen: n1 is the only node; removing it would end the cluster",
-    );
+    refused(&["remove-node", "1"], 1, "aspen: n1 is the only node and cannot be removed");
     let (code, _, errors) = run(&dir, &["cluster", "add-node", "there"]);
     assert!(
         code == 2 && errors.contains("is not a node address (hex@host:port)"),

@@ -35,10 +35,7 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
         "--join",
         &node.file("node/ticket"),
     ]);
-    assert!(
-        joined.err().unwrap().contains("has a node of cluster"),
-        "the old cluster is another one"
-    );
+    assert!(joined.err().unwrap().contains("belongs to cluster"), "the old cluster is another one");
     node.does("put a 1");
     assert_ne!(hash(&node, "cluster verify --records"), saved, "the version counts");
     node.fails("cluster verify --at 1s", 2, "--records");
@@ -56,13 +53,13 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
         shard["records"] = json!([part, part]);
     }
     std::fs::write(&file, with_checksum(twice)).unwrap();
-    node.fails(&format!("backup check {backup}"), 1, "does not belong there");
+    node.fails(&format!("backup check {backup}"), 1, "is out of order, on the wrong shard");
     let restore = format!("backup restore {backup} --data {}", node.file("never"));
-    node.fails(&restore, 1, "have another hash");
+    node.fails(&restore, 1, "does not match the manifest");
     for (manifest, words) in [
-        (other, "shard 1 have another hash"),
-        (short, "it lacks shard 1"),
-        (newer, "has format 99, this binary reads format 1"),
+        (other, "shard 1 does not match the manifest"),
+        (short, "shard 1 is missing"),
+        (newer, "has format 99, but this binary supports format 1"),
         (json!("no manifest"), "manifest.json is corrupt: invalid type"),
         (json!({ "format": 1 }), "manifest.json is corrupt: missing field"),
     ] {
@@ -124,11 +121,11 @@ fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
     save_with_schedules("name", &names.iter().map(String::as_str).collect::<Vec<_>>());
     node.fails(&restore, 1, "1001 schedules; the limit is 1000");
     save_with_schedules("args", &["no hex"]);
-    both_fail("the schedule opening cannot be read");
+    both_fail("cannot decode schedule opening");
     save_with_schedules("name", &[]);
     let file = format!("{backup}/component-{}.wasm", manifest["components"][0].as_str().unwrap());
     std::fs::write(&file, padded(&component("bank"), 10)).unwrap();
-    both_fail(&format!("{file} is corrupt: it is another component"));
+    both_fail(&format!("{file} is corrupt: component hash does not match"));
 }
 
 fn consumer(client: &Client, name: &str) -> Consumer {

@@ -73,7 +73,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
     let set = node.does("auth quota account/{t}* --keys 5000");
     assert_eq!(set, "account/{t}*  5000 of 5000 keys, 75 kB; fullest shard 100%");
     let (over, open) = (
-        "over quota: account/{t}* may hold 5000 keys: delete",
+        "quota exceeded: account/{t}* is limited to 5000 keys: delete",
         "call bank open --key {t} {t}ada 1",
     );
     for line in ["put account/{t}x 1", open, &format!("{open} --cross-shard")] {
@@ -86,7 +86,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
     node.does(open);
     node.does("auth quota log/* --size 30");
     let node = node.crash();
-    node.fails("put log/1 123456", 1, "log/* may hold 30 bytes, 10 of them on this shard");
+    node.fails("put log/1 123456", 1, "log/* is limited to 30 bytes (10 on this shard)");
     assert_eq!(node.run(&["cluster", "verify"]).0, 0);
 
     node.does("auth role logger write:log/*");
@@ -197,7 +197,7 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     node.does("cluster retention --time 2s");
     node.does("put a secret");
     let node = node.crash();
-    node.fails("auth remove-role reader", 1, "is held by ada");
+    node.fails("auth remove-role reader", 1, "is still assigned to ada");
     (0..3).for_each(|_| assert_eq!(with(ada, "put a 1").0, 1));
     assert!(with(ada, "auth audit").2.contains("permission admin"));
     node.does("auth remove ada");
@@ -208,7 +208,7 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
         lines.lines().map(|line| line.parse().unwrap()).collect()
     };
     let wanted = [
-        "role reader may read",
+        "role reader grants read",
         "principal ada, roles reader",
         "retention 2000 ms",
         "role reader removed",

@@ -88,10 +88,10 @@ fn process_number_of_shards_is_bounded_and_fixed() {
         let refused = node(args);
         assert!(refused.contains(want), "{args:?}: {refused:?}");
     };
-    check(&["--init", "--shards", "0"], "a cluster has 1 to 256 shards, not 0");
-    check(&["--init", "--shards", "257"], "a cluster has 1 to 256 shards, not 257");
+    check(&["--init", "--shards", "0"], "a cluster must have 1 to 256 shards, not 0");
+    check(&["--init", "--shards", "257"], "a cluster must have 1 to 256 shards, not 257");
     assert_eq!(node(&["--init", "--shards", "3"]), "");
-    check(&["--shards", "8"], "was made with 3 shards, not 8");
+    check(&["--shards", "8"], "was created with 3 shards, not 8");
     check(&["--join", "aspen1xyz", "--shards", "3"], "cannot be used with");
     assert_eq!(node(&["--shards", "3"]), "");
     assert_eq!(node(&[]), "");
@@ -218,7 +218,7 @@ fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
     };
     assert!(!failed.is_empty());
     let (code, status) = run(&dir, &["status"]);
-    assert!(code == 1 && status.contains("free space on the disk of n1"), "{status}");
+    assert!(code == 1 && status.contains("free up disk space on n1"), "{status}");
     std::fs::remove_file(&filler).unwrap();
     server.says("serves again");
     assert_eq!(run(&dir, &["put", "again", "1"]).0, 0);

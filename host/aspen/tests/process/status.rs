@@ -20,7 +20,7 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     assert_eq!(run(first, &["cluster", "rebalance"]).0, 0, "every replica has arrived");
     let (code, text, errors) = run(first, &["status"]);
     assert_eq!((code, &errors[..]), (0, ""), "{text}");
-    assert!(text.starts_with("all is well: nodes 3, shards 2\n"), "{text}");
+    assert!(text.starts_with("cluster is healthy: nodes 3, shards 2\n"), "{text}");
     each_log_has_its_bound(first, &text);
 
     third.kill();
@@ -43,8 +43,8 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     assert!(times[7] < Duration::from_secs(1), "{times:?}");
 
     second.kill();
-    let wrong = "no majority for s0 s1 and the system group, so nothing is served there: start n2 \
-        and n3 again\n";
+    let wrong = "no quorum for s0 s1 and the system group, so requests cannot be served: restart \
+        n2 and n3\n";
     // n1 may remain leader for half a second, until its lease expires.
     let end = Instant::now() + Duration::from_secs(60);
     while !run(first, &["status"]).1.starts_with(wrong) {
@@ -79,7 +79,7 @@ fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
     let mut refused = Command::new(ASPEN);
     refused.args(["node", "--init", "--shards", "0", "--data", path(&dir)]);
     let (code, _, errors) = reported(refused.output().unwrap());
-    assert_eq!((code, &errors[..]), (1, "aspen: a cluster has 1 to 256 shards, not 0"));
+    assert_eq!((code, &errors[..]), (1, "aspen: a cluster must have 1 to 256 shards, not 0"));
     let _server = Server::start(&["node", "--init", "--shards", "1", "--data", path(&dir)]);
     let logs =
         |command: &mut Command| reported(command.args(["put", "k", "v"]).output().unwrap()).2;
@@ -119,12 +119,12 @@ fn process_status_is_looked_at_until_it_is_interrupted() {
         .unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let mut until = |wanted: &str| lines.find(|line| line.as_ref().unwrap().contains(wanted));
-    (0..3).for_each(|_| assert!(until("all is well").is_some()));
+    (0..3).for_each(|_| assert!(until("cluster is healthy").is_some()));
     // The cluster may go down and come back.
     server.interrupt();
     assert!(until("no answer from the cluster").is_some());
     let _server = Server::start(&["node", "--data", path(&dir)]);
-    assert!(until("all is well").is_some());
+    assert!(until("cluster is healthy").is_some());
     watch.kill().unwrap();
     watch.wait().unwrap();
 }

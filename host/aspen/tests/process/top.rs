@@ -26,7 +26,7 @@ fn process_top_shows_the_cluster_on_a_terminal_and_leaves_it() {
             seen.extend(&some[..count]);
         }
     };
-    read("all is well: nodes 1, shards 2");
+    read("cluster is healthy: nodes 1, shards 2");
     script.stdin.as_mut().unwrap().write_all(b"\tq").unwrap();
     // Leaving the alternate screen: xterm mode 1049.
     read("\x1b[?1049l");
@@ -77,7 +77,7 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     std::fs::write(node.file("bank.wasm"), aspen_tests::guests::component("bank")).unwrap();
     node.does(&format!("upload {} --name bank", node.file("bank.wasm")));
     node.does("auth scope bank none");
-    node.fails("call bank open --key account/a a 1", 7, "touched account/a");
+    node.fails("call bank open --key account/a a 1", 7, "accessed account/a");
     for read in ["read hot version 7", "read hot version 7", "read cold version 7"] {
         assert_eq!(node.run(&["txn", read]).0, 5);
     }
@@ -103,7 +103,7 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     let log = [
         " nodes  shards  replicas  functions  clients  conflicts [log]",
         "time       function   line",
-        "??:??:??Z  bank:open  fault: touched account/a, outside its key scope: see `aspe",
+        "??:??:??Z  bank:open  fault: accessed account/a, outside its key scope: see `asp",
     ];
     terminal.shows(&["Tab", "Enter"], &log);
     let conflicts = [

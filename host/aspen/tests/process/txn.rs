@@ -104,9 +104,9 @@ fn process_txn_commits_or_names_every_key_in_the_way() {
         "set b: version 1\nget b = \"'x'\" version 1 create 2 mod 2\ncommitted at revision 2";
     assert_eq!(done, want);
     let (code, output, errors) = node.run(&["txn", "read a mod 7", "read b absent", "set c 1"]);
-    let want = "aspen: conflict at revision 2\n\
-                key a: expected mod revision 7, is version 1 of mod revision 1, value \"1\"\n\
-                key b: expected absent, is version 1 of mod revision 2, value \"'x'\"";
+    let want = "aspen: conflict at revision 2\nkey a: expected mod revision 7, found version 1 at \
+        mod revision 1, value \"1\"\nkey b: expected absent, found version 1 at mod revision 2, \
+        value \"'x'\"";
     assert_eq!((code, &output[..], &errors[..]), (5, "", want));
     assert_eq!(node.run(&["get", "c"]).0, 4);
     let done = node.ok(&["txn", "if a value = 2", "else", "get a"]);
@@ -144,7 +144,7 @@ fn process_txn_reads_files_and_standard_input() {
     assert!(errors.starts_with("aspen: line 2: expected read, unchanged, if,"), "{errors}");
     assert_eq!(node.run(&["txn", "#"]), (2, String::new(), "aspen: the request is empty".into()));
     assert_eq!(node.run(&["txn", "get a", "--file", file]).0, 2);
-    let refused = "aspen: time to live is 0 ms, allowed are 1 to 315360000000".to_string();
+    let refused = "aspen: TTL is 0 ms; the valid range is 1 to 315360000000".to_string();
     assert_eq!(node.run(&["txn", "grant ttl 0s"]), (1, String::new(), refused));
 }
 
@@ -165,10 +165,10 @@ fn process_lease_holds_keys_until_it_is_over() {
     let (code, _, errors) = node.run(&["lease", "show", "0:1"]);
     assert_eq!((code, &errors[..]), (4, "aspen: lease 0:1: not found"));
     let (code, _, errors) = node.run(&["put", "b", "1", "--lease", "0:1"]);
-    assert_eq!((code, &errors[..]), (1, "aspen: lease 0:1 is unknown or over"));
+    assert_eq!((code, &errors[..]), (1, "aspen: lease 0:1 does not exist or has expired"));
     assert_eq!(node.run(&["put", "b", "1", "--lease", "0:1", "--ttl", "1s"]).0, 2);
     let (code, _, errors) = node.run(&["put", "b", "1", "--lease", "1"]);
-    assert!(code == 2 && errors.contains("expected a lease such as 7:2"), "{errors}");
+    assert!(code == 2 && errors.contains("expected a lease ID such as 7:2"), "{errors}");
 }
 
 #[test]
@@ -186,8 +186,10 @@ fn process_lease_of_one_shard_takes_no_key_of_another() {
     assert!(mine.ends_with(":1") && theirs.ends_with(":1"), "{mine}, {theirs}");
     let theirs = theirs.strip_prefix("lease ").unwrap();
     let (code, _, errors) = node.run(&["put", "a", "1", "--lease", theirs]);
-    let refused =
-        format!("aspen: lease {theirs} is of another shard than the key: grant one for the key");
+    let refused = format!(
+        "aspen: lease {theirs} and the key are on different shards: grant a lease on the \
+            key's shard"
+    );
     assert_eq!((code, errors), (1, refused));
     assert_eq!(node.run(&["get", "a"]).0, 4);
     node.ok(&["put", &key, "1", "--lease", theirs]);

@@ -116,7 +116,7 @@ pub fn run<S: State>(
         Some(refusal) => Err(refusal.clone()),
         None => {
             let called = effect.called_mut();
-            let called = called.expect("a call without reads has no conflict: refused, or it ran");
+            let called = called.expect("a call without a read set cannot conflict");
             called.scheduled = Some(Box::new((schedule.call.clone(), schedule.caller)));
             Ok(called.ended.clone())
         }

@@ -74,8 +74,8 @@ pub fn finish<S: State>(
     };
     let whole = staged.assemble(state.view())?;
     remove(state, &upload)?;
-    let whole =
-        whole.ok_or_else(|| HostError::new("putting an upload together", "a part is gone"))?;
+    let whole = whole
+        .ok_or_else(|| HostError::new("assembling a multipart upload", "a part is missing"))?;
     if ComponentHash::of(&whole) != component {
         return incomplete;
     }

@@ -216,7 +216,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.digest.number(4).number(lease.get());
         let keys = self.state.resident_mut().leases.end(lease);
         for key in &keys {
-            let before = self.state.get(key)?.expect("a key on a lease exists");
+            let before = self.state.get(key)?.expect("every key attached to a lease exists");
             self.remove(key, &before)?;
         }
         Ok(keys.len() as u64)

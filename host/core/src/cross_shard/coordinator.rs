@@ -97,7 +97,7 @@ impl Coordinator {
     /// Creates an attempt for `split`, which must include the coordinator's shard. On commit, the
     /// client receives `answer`, or the operation results if it is `None`.
     pub fn new(txn: TxnId, split: Split, answer: Option<CommitReply>) -> Self {
-        assert!(split.parts.contains_key(&txn.coordinator), "the coordinator takes part");
+        assert!(split.parts.contains_key(&txn.coordinator), "the coordinator is a participant");
         let (owner, answers, time, unfinished) = Default::default();
         Self { txn, owner, split, answer, answers, time, phase: Phase::Preparing, unfinished }
     }

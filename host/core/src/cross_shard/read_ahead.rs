@@ -166,7 +166,7 @@ impl ReadAhead {
 
     fn needs(&self, need: Need) -> HostError {
         *self.need.borrow_mut() = Some(need);
-        HostError::new("reading ahead", "it is not known yet")
+        HostError::new("reading ahead", "the key has not been fetched yet")
     }
 }
 

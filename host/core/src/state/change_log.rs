@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(
             log.horizon(),
             Revision::new(9),
-            "a change of the retention alone forgets nothing"
+            "changing the retention does not itself compact"
         );
     }
 }

@@ -222,13 +222,13 @@ impl Leases {
     /// Checks invariants after an entry. `attached` lists the keys whose records have a lease.
     pub fn check(&self, attached: impl Iterator<Item = (LeaseId, Key)>) {
         let stored: BTreeSet<(LeaseId, Key)> = attached.collect();
-        assert_eq!(self.attached, stored, "leases and records name the same keys");
+        assert_eq!(self.attached, stored, "leases and records agree on the attached keys");
         let due: BTreeSet<_> = self.by_id.iter().map(|(id, l)| (l.image.due, *id)).collect();
         assert_eq!(due, self.by_due);
         assert_eq!(self.held.total(), self.by_id.len());
         for (id, lease) in &self.by_id {
             assert_eq!(lease.keys, self.keys(*id).count(), "{id}: number of keys");
-            assert!(!lease.image.is_private || lease.keys == 1, "{id} has no key any more");
+            assert!(!lease.image.is_private || lease.keys == 1, "{id} has no keys left");
         }
     }
 }

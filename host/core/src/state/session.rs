@@ -146,7 +146,7 @@ impl Sessions {
         let RequestId { session: id, sequence, acknowledged } = *request;
         // The request itself may have closed its session.
         let Some(session) = self.by_id.get_mut(&id) else { return };
-        debug_assert!(sequence > session.floor, "look() found it new");
+        debug_assert!(sequence > session.floor, "the request was checked to be new");
         let (owner, bytes_before) = (session.owner, session.bytes);
         if session.used != now {
             self.by_age.remove(&(session.used, id, owner));

@@ -73,10 +73,10 @@ impl fmt::Display for ConflictError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "key {}: expected {}", self.key, self.expected)?;
         match self.actual.version {
-            Version::ABSENT => write!(f, ", is absent"),
+            Version::ABSENT => write!(f, ", found no key"),
             version => write!(
                 f,
-                ", is version {} of mod revision {}",
+                ", found version {} at mod revision {}",
                 version.get(),
                 self.actual.mod_revision.get()
             ),

@@ -309,10 +309,10 @@ fn permission_is_read_as_it_is_printed() {
     refused("join:n4", "64 hexadecimal digits");
     refused("admin:x", "is not a permission");
     refused("eat", "read:orders/*");
-    refused("read:", "a pattern is empty");
-    refused("read:a*b", "a * stands at the end alone");
+    refused("read:", "pattern is empty");
+    refused("read:a*b", "* is only allowed at the end");
     refused(r"read:\q", "is not an escape");
-    refused(&format!("read:{}*", "k".repeat(1025)), "1025 bytes, limit is 1024");
+    refused(&format!("read:{}*", "k".repeat(1025)), "1025 bytes; the limit is 1024");
     refused(&format!("call:sha256:{}", hash()), "must start with a-z");
     refused("call:a:b:c", "must start with a-z");
     refused("deploy:a b", "must start with a-z");

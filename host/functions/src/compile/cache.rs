@@ -125,7 +125,7 @@ impl Worker {
 fn run(shared: &CacheState, queue: &Receiver<(ComponentHash, Bytes)>) {
     while let Ok((hash, bytes)) = queue.recv() {
         if let Err(error) = shared.get(&hash, || Ok(Some(bytes))) {
-            tracing::warn!(component = %hash, %error, "compiling ahead failed");
+            tracing::warn!(component = %hash, %error, "precompilation failed");
         }
     }
 }

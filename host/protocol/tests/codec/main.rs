@@ -457,11 +457,11 @@ fn broken_messages_are_errors() {
         assert!(decode::<Entry>(&whole[..end]).is_err(), "{end}");
     }
     let longer = [&whole[..], &[0]].concat();
-    assert_eq!(decode::<Entry>(&longer).unwrap_err().to_string(), "1 bytes follow the message");
+    assert_eq!(decode::<Entry>(&longer).unwrap_err().to_string(), "message has 1 trailing bytes");
     let newer = [&[2], &whole[1..]].concat();
     assert_eq!(
         decode::<Entry>(&newer).unwrap_err().to_string(),
-        "message has format 2, this binary reads 1"
+        "message has format 2, but this binary supports format 1"
     );
 }
 

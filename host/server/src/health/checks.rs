@@ -1,7 +1,7 @@
 //! The checks of a running cluster, the worst first. Each problem is one line with a remedy:
 //!
 //! ```text
-//! no majority for s0 to s3, so nothing is served there: start n2 and n3 again
+//! no quorum for s0 to s3, so requests cannot be served: restart n2 and n3
 //! s4 FAILED on n1: state /data/shard-4/state-1: ...: restart n1
 //! ```
 
@@ -89,12 +89,11 @@ fn quorum(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     }
     let line = |(missing, shards): (Vec<NodeId>, Vec<ShardId>)| match missing.is_empty() {
         true => format!(
-            "no leader for {}, though a majority of the replicas answers: check the network \
-             between the nodes",
+            "no leader for {}, although a quorum is reachable: check the network between the nodes",
             names(&shards)
         ),
         false => format!(
-            "no majority for {}, so nothing is served there: start {} again",
+            "no quorum for {}, so requests cannot be served: restart {}",
             names(&shards),
             missing.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" and "),
         ),
@@ -108,11 +107,11 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         |_, replica| replica.failed.clone(),
         |shards, node, reason| {
             if reason.starts_with(WAITS_FOR_SNAPSHOT) {
-                return format!("{shards} on {node}: {reason}: it resumes automatically");
+                return format!("{shards} on {node}: {reason}: recovery is automatic");
             }
             let remedy = match lacks_space(&reason) {
                 true => {
-                    format!("free space on the disk of {node}, which then starts again by itself")
+                    format!("free up disk space on {node}; it will restart automatically")
                 }
                 false => format!("restart {node}"),
             };
@@ -128,10 +127,10 @@ fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         let at = diagnosis.info.placement.address(node).unwrap_or_default();
         let at = at.split_once('@').map_or(at, |(_, at)| at);
         let or_else = match is_lost {
-            true => "see `aspen backup from-node` if that cannot be".into(),
+            true => "or see `aspen backup from-node` if it is permanently lost".into(),
             false => format!("or remove it with `aspen cluster remove-node {}`", node.get()),
         };
-        format!("{node} ({at}) does not answer: start it again, {or_else}")
+        format!("{node} ({at}) is unreachable: restart it, {or_else}")
     };
     diagnosis.silent().into_iter().map(line).collect()
 }
@@ -143,8 +142,8 @@ fn replica_reverted(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     };
     by_node(diagnosis, is_reverted, |shards, node, ()| {
         format!(
-            "{shards} on {node}: the log went backwards, as after a restore of the data directory; \
-             it does not vote until it has caught up: stop no other node until then"
+            "{shards} on {node}: log entries were lost, possibly because the data directory was \
+             restored; the replica cannot vote until it catches up: keep all other nodes running"
         )
     })
 }
@@ -155,8 +154,8 @@ fn replica_stalled(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     };
     by_node(diagnosis, is_stalled, |shards, node, ()| {
         format!(
-            "{shards} on {node}: behind the leader, and makes no progress: check the log, the disk \
-             and the network of {node}"
+            "{shards} on {node}: replication has stalled: check the logs, disk and network on \
+             {node}"
         )
     })
 }
@@ -169,10 +168,8 @@ fn replica_count(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let placed = (0..).map(ShardId::new).zip(&placement.shards);
     let short = placed.filter(|(_, it)| it.is_settled() && it.now.len() < wanted);
     let short: Vec<ShardId> = short.map(|(shard, _)| shard).collect();
-    let line = format!(
-        "{} can have {wanted} replicas: `aspen cluster rebalance` makes them",
-        names(&short)
-    );
+    let line =
+        format!("{}: fewer than {wanted} replicas: run `aspen cluster rebalance`", names(&short));
     let system = "the system group has fewer than 3 voters: wait for the new nodes to catch up";
     let system = diagnosis.lacks_system_voters().then(|| system.into());
     (!short.is_empty()).then_some(line).into_iter().chain(system).collect()
@@ -195,7 +192,7 @@ fn replica_lag(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let line = |(node, (most, shards)): (NodeId, (u64, Vec<ShardId>))| {
         let shards = names(&shards);
         format!(
-            "{node} is up to {most} entries behind on {shards}: its disk or its network is slow"
+            "{node} is up to {most} entries behind on {shards}: check for a slow disk or network"
         )
     };
     behind.into_iter().map(line).collect()
@@ -206,7 +203,7 @@ fn node_clock(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let line = |(node, ahead_ms): (NodeId, i64)| {
         let seconds = ahead_ms.unsigned_abs() / 1000;
         let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        format!("the clock of {node} is {seconds} s {side} most nodes: set it, for instance by NTP")
+        format!("the clock on {node} is {seconds} s {side} most nodes: synchronize it with NTP")
     };
     wrong.map(|node| line((node.node, node.clock_ahead_ms))).collect()
 }
@@ -218,15 +215,16 @@ fn shard_clock(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     };
     by_node(diagnosis, minutes, |shards, node, minutes| {
         format!(
-            "the time of {shards} is {minutes} min ahead of the clock of {node}, so schedules run \
-             early: set the clocks; if they are right, a backup and restore resets the time"
+            "shard time on {shards} is {minutes} min ahead of the clock on {node}, so schedules \
+             run early: synchronize the clocks; if they are correct, back up and restore to reset \
+             shard time"
         )
     })
 }
 
 fn log_size(diagnosis: &Diagnosis<'_>) -> Vec<String> {
-    let line =
-        "its logs are longer than their bound: snapshots do not keep up, or a replica differs";
+    let line = "Raft logs exceed their size limit: snapshots are falling behind, or a replica has \
+         diverged";
     let full = diagnosis.nodes.iter().filter(|node| node.is_log_full);
     full.map(|node| format!("{}: {line}", node.node)).collect()
 }
@@ -236,13 +234,13 @@ fn consumer(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         let delete = format!("`aspen delete '{{consumer/{name}}}cursor'`");
         match *progress {
             ConsumerProgress::Expired => Some(format!(
-                "consumer {name} has expired: the change log has dropped changes that it needs; \
-                 rebuild its results, then start it again with {delete}"
+                "consumer {name} has expired: changes that it needs were compacted; rebuild its \
+                 results, then reset it with {delete}"
             )),
             ConsumerProgress::Behind(time) if diagnosis.now.since(time) > CONSUMER_LAG_MS_MAX => {
                 Some(format!(
-                    "consumer {name} is stuck at a change of {}: start a worker, or retire it with \
-                     {delete}",
+                    "consumer {name} is stuck at a change from {}: start a worker, or remove the \
+                     consumer with {delete}",
                     exact_time(time)
                 ))
             }
@@ -296,22 +294,22 @@ mod tests {
         let of = |id, leader| node(id, 4, leader, None);
         let away = |id| {
             format!(
-                "n{id} (127.0.0.1:400{id}) does not answer: start it again, or remove it with \
-                 `aspen cluster remove-node {id}`"
+                "n{id} (127.0.0.1:400{id}) is unreachable: restart it, or remove it with `aspen \
+                 cluster remove-node {id}`"
             )
         };
         check(&[of(1, Some(1)), of(2, Some(1)), of(3, Some(1))], &[]);
         check(&[of(1, Some(1)), of(2, Some(1))], &[&away(3)]);
-        let idle = "no majority for s0 to s3 and the system group, so nothing is served there: \
-            start n2 and n3 again";
+        let idle = "no quorum for s0 to s3 and the system group, so requests cannot be served: \
+            restart n2 and n3";
         let lost = |id| {
-            let remedy = "start it again, see `aspen backup from-node` if that cannot be";
-            format!("n{id} (127.0.0.1:400{id}) does not answer: {remedy}")
+            let remedy = "restart it, or see `aspen backup from-node` if it is permanently lost";
+            format!("n{id} (127.0.0.1:400{id}) is unreachable: {remedy}")
         };
         check(&[of(1, None)], &[idle, &lost(2), &lost(3)]);
         // A dead leader does not count, even though a follower still reports it.
-        let idle = "no leader for s0 to s3 and the system group, though a majority of the replicas \
-            answers: check the network between the nodes";
+        let idle = "no leader for s0 to s3 and the system group, although a quorum is reachable: \
+            check the network between the nodes";
         check(&[of(2, Some(1)), of(3, Some(1))], &[idle, &away(1)]);
         let broken = node(3, 4, None, Some("corrupt"));
         check(
@@ -321,8 +319,7 @@ mod tests {
         let recovers = node(3, 4, None, Some("waiting for a snapshot from another replica"));
         check(
             &[of(1, Some(1)), of(2, Some(1)), recovers],
-            &["s0 to s3 on n3: waiting for a snapshot from another replica: it resumes \
-                automatically"],
+            &["s0 to s3 on n3: waiting for a snapshot from another replica: recovery is automatic"],
         );
         let mut warned = of(1, Some(1));
         warned.shards.iter_mut().for_each(|shard| shard.warning = Some("clock".into()));
@@ -354,7 +351,7 @@ mod tests {
         let lag = |nodes: &mut [NodeStatus]| nodes[0].shards[0].applied = LogIndex::new(20_001);
         starts(of_nodes(lag), "replica_lag: n2 is up to 20001 entries behind on s0");
         starts(of_nodes(|nodes| nodes[0].shards[0].time_ahead_ms = 61_000), "shard_clock: ");
-        starts(of_nodes(|nodes| nodes[2].clock_ahead_ms = -5_500), "node_clock: the clock of n3");
+        starts(of_nodes(|nodes| nodes[2].clock_ahead_ms = -5_500), "node_clock: the clock on n3");
         starts(of_nodes(|nodes| nodes[2].is_log_full = true), "log_size: n3");
         let learner =
             |nodes: &mut [NodeStatus]| nodes[0].system.as_mut().unwrap().replicas[2].1 = false;
@@ -379,7 +376,7 @@ mod tests {
         replicas.target.pop();
         let nodes = [1, 2, 3].map(|id| node(id, 2, Some(1), None));
         let problems = Diagnosis::new(&info, nodes.iter().collect()).problems();
-        assert_eq!(problems, ["s1 can have 3 replicas: `aspen cluster rebalance` makes them"]);
+        assert_eq!(problems, ["s1: fewer than 3 replicas: run `aspen cluster rebalance`"]);
     }
 
     #[test]
@@ -388,8 +385,8 @@ mod tests {
         let mut full = node(1, 2, None, Some("database or disk is full"));
         full.system = node(1, 0, Some(1), None).system;
         let problems = Diagnosis::new(&info, vec![&full]).problems();
-        let expect = "s0 s1 FAILED on n1: database or disk is full: free space on the disk of n1, \
-            which then starts again by itself";
+        let expect = "s0 s1 FAILED on n1: database or disk is full: free up disk space on n1; it \
+            will restart automatically";
         assert_eq!(problems, [expect]);
     }
 

@@ -28,8 +28,12 @@ impl<'a> Diagnosis<'a> {
     pub fn all_is_well(&self) -> String {
         let (nodes, shards) = (self.nodes.len(), self.info.shards);
         let is_fragile = nodes > 1 && self.info.placement.shards.iter().any(|it| it.now.len() < 3);
-        let caveat = if is_fragile { "; with fewer than 3 replicas no node may fail" } else { "" };
-        format!("all is well: nodes {nodes}, shards {shards}{caveat}")
+        let caveat = if is_fragile {
+            "; shards with fewer than 3 replicas cannot tolerate a node failure"
+        } else {
+            ""
+        };
+        format!("cluster is healthy: nodes {nodes}, shards {shards}{caveat}")
     }
 
     /// Returns every replica with its node, including the system group's.

@@ -1,7 +1,7 @@
 //! Selection state and rendering for `aspen top`.
 //!
 //! ```text
-//! all is well: nodes 3, shards 8
+//! cluster is healthy: nodes 3, shards 8
 //!
 //!                get     scan    write     call    query    watch    other
 //! per second    1204        0      311       50        0        3        1
@@ -177,7 +177,7 @@ mod tests {
         let row = |name: &str, rate: f64| vec![cell(name, None), cell(&short(rate), Some(rate))];
         let columns = &["node", "requests/s"];
         Summary {
-            headline: "all is well: nodes 2, shards 1".into(),
+            headline: "cluster is healthy: nodes 2, shards 1".into(),
             requests: vec![("get", 1204.4, 430), ("scan", 0.0, 0), ("write", 311.0, 2_100)],
             tables: vec![
                 Table { name: "nodes", columns, rows: vec![row("n1", 5.0), row("n2", 70.0)] },
@@ -198,7 +198,7 @@ mod tests {
     fn screen_shows_the_chosen_table_in_the_chosen_order() {
         let (summary, mut screen) = (summary(), Screen::default());
         let head = "\
-all is well: nodes 2, shards 1
+cluster is healthy: nodes 2, shards 1
 
                  get    scan   write
 per second      1204       0     311

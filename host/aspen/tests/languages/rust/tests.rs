@@ -131,7 +131,7 @@ fn stack_has_64_kib_and_println_prints_nothing() {
     let mut shard = Harness::new();
     assert_eq!(shard.invoke(Probes::recurse, (20,)), 21);
     assert!(shard.log_lines().is_empty());
-    assert_faults(shard.try_invoke(Probes::recurse, (64,)), "an address below zero");
+    assert_faults(shard.try_invoke(Probes::recurse, (64,)), "negative address");
 }
 
 #[test]
