@@ -30,9 +30,10 @@ pub enum BackupError {
     #[snafu(display(
         "{} is {}: omit --recipient to resume it, or use a new directory",
         path.display(),
-        match recipients.is_empty() {
-            true => "not encrypted".into(),
-            false => format!("encrypted for {}", recipients.join(" and ")),
+        if recipients.is_empty() {
+            "not encrypted".into()
+        } else {
+            format!("encrypted for {}", recipients.join(" and "))
         }
     ))]
     OtherRecipients { path: PathBuf, recipients: Vec<String> },
@@ -41,7 +42,7 @@ pub enum BackupError {
         "{source}; `aspen backup restore --to` can still restore {}",
         moments(ranges)
     ))]
-    Partly { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
+    PartiallyRestorable { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
     /// The snapshot read ended prematurely on a cluster without a change log.
     #[snafu(display(
         "{source}; a backup of this size requires the change log: see `aspen cluster retention`"
@@ -60,8 +61,8 @@ pub enum BackupError {
     Missing { path: PathBuf },
     /// The requested point in time cannot be restored.
     #[snafu(display(
-        "{} cannot be restored to {}: it covers \
-         {}", path.display(), exact_time(*time), moments(ranges)
+        "{} cannot be restored to {}: it covers {}",
+        path.display(), exact_time(*time), moments(ranges)
     ))]
     NoRestorePoint { path: PathBuf, time: Timestamp, ranges: Vec<(Timestamp, Timestamp)> },
     /// The directory for a continuous backup contains unrelated files.
@@ -116,9 +117,12 @@ pub enum BackupError {
 
 /// Formats the restorable time ranges for display.
 pub fn moments(ranges: &[(Timestamp, Timestamp)]) -> String {
-    let range = |(first, last): &(Timestamp, Timestamp)| match first == last {
-        true => exact_time(*first),
-        false => format!("any time from {} to {}", exact_time(*first), exact_time(*last)),
+    let range = |(first, last): &(Timestamp, Timestamp)| {
+        if first == last {
+            exact_time(*first)
+        } else {
+            format!("any time from {} to {}", exact_time(*first), exact_time(*last))
+        }
     };
     ranges.iter().map(range).collect::<Vec<_>>().join(", ")
 }

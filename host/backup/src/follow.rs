@@ -29,7 +29,7 @@ use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
 use super::error::*;
 use super::files::Files;
 use super::functions;
-use super::make::{Fallback, in_background, make_with};
+use super::make::{Fallback, create_with, in_background};
 use super::manifest::{Manifest, Part, Totals, is_of_disk};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 use super::restore_point::{BASE, bases, find};
@@ -104,7 +104,12 @@ pub async fn follow(
         Err(RequestError::Unreachable { waited: STOP_WAIT, last }.into())
     };
     let whole = keep_base(client, files, options, progress, &report);
-    tokio::select! { biased; ended = changes => ended, ended = whole => ended, ended = late => ended }
+    tokio::select! {
+        biased;
+        ended = changes => ended,
+        ended = whole => ended,
+        ended = late => ended
+    }
 }
 
 /// The state that the two halves of [`follow`] share.
@@ -354,7 +359,7 @@ async fn base(
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
     let make = |files: Files| async move {
         let progress = |size| report(FollowEvent::Copied(size));
-        make_with(client, &files, options.rate, Fallback::None, progress).await
+        create_with(client, &files, options.rate, Fallback::None, progress).await
     };
     let unfinished = named(last);
     let is_unfinished =

@@ -29,7 +29,7 @@ pub async fn copy(
     let schedules = client.schedules().await?;
     listed.schedules = schedules.iter().map(|(name, it)| ScheduleContent::new(name, it)).collect();
     for info in client.components().await? {
-        let alias = unless_gone(client.history(info.name.as_str()).await)?;
+        let alias = ignore_not_found(client.history(info.name.as_str()).await)?;
         listed.names.extend(alias.map(|alias| AliasContent::new(&info.name, &alias)));
     }
     listed.retention = client.change_logs().await?.first().map(|(_, log)| log.retention);
@@ -45,7 +45,9 @@ pub async fn copy(
         let name = component_file(&hash);
         if !files.has(&name) {
             let component = component_hash(&hash).ok_or(RequestError::Protocol)?;
-            let Some(bytes) = unless_gone(client.component(component).await)? else { continue };
+            let Some(bytes) = ignore_not_found(client.component(component).await)? else {
+                continue;
+            };
             files.save(&name, &bytes)?;
         }
         listed.components.push(hash);
@@ -53,7 +55,7 @@ pub async fn copy(
     Ok(listed)
 }
 
-fn unless_gone<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
+fn ignore_not_found<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
     match result {
         Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => Ok(None),
         result => result.map(Some),

@@ -42,7 +42,7 @@ pub async fn make(
     rate: Option<u64>,
     progress: impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
-    make_with(client, files, rate, Fallback::SnapshotRead, progress).await
+    create_with(client, files, rate, Fallback::SnapshotRead, progress).await
 }
 
 /// The fallback if the change log no longer covers the backup's timestamp.
@@ -54,7 +54,7 @@ pub(crate) enum Fallback {
     None,
 }
 
-pub(crate) async fn make_with(
+pub(crate) async fn create_with(
     client: &Client,
     files: &Files,
     rate: Option<u64>,
@@ -71,7 +71,7 @@ pub(crate) async fn make_with(
         let is_lost = |part: &Part| part.must_exist(&files).is_err();
         if has_history && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
             match finish(client, &files, begun, rate, &progress).await {
-                Err(error) if lacks_history(&error) => {}
+                Err(error) if is_history_unavailable(&error) => {}
                 made => return made,
             }
         }
@@ -79,7 +79,7 @@ pub(crate) async fn make_with(
     if has_history {
         let manifest = begin(client, &files, cluster).await?;
         match finish(client, &files, manifest, rate, &progress).await {
-            Err(error) if fallback == Fallback::SnapshotRead && lacks_history(&error) => {}
+            Err(error) if fallback == Fallback::SnapshotRead && is_history_unavailable(&error) => {}
             made => return made,
         }
     }
@@ -88,7 +88,7 @@ pub(crate) async fn make_with(
 }
 
 /// Returns true if a historical read has failed permanently. Any writer can cause this.
-fn lacks_history(error: &BackupError) -> bool {
+fn is_history_unavailable(error: &BackupError) -> bool {
     use RequestError::{Compacted, Refused};
     let BackupError::Request { source } = error else { return false };
     matches!(source, Compacted { .. } | Refused { refused: ErrorReply::ValueNotKept { .. } })
@@ -180,7 +180,7 @@ async fn finish(
             }
             Ok(None) => {}
             // The next attempt reuses the file names, so no write may still be in flight.
-            Err(error) if lacks_history(&error) => {
+            Err(error) if is_history_unavailable(&error) => {
                 stop.store(true, Ordering::Relaxed);
                 failure = Some(error);
             }

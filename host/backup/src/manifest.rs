@@ -118,10 +118,11 @@ impl Manifest {
         files.replace(ABANDONED, &[])?;
         files.remove(BEGUN)?;
         for file in found.iter().filter(|file| file.file_name() != ABANDONED) {
-            match file.path().is_dir() {
-                true => std::fs::remove_dir_all(file.path())
-                    .context(IoSnafu { what: "remove", path: file.path() })?,
-                false => files.remove(&file.file_name().to_string_lossy())?,
+            if file.path().is_dir() {
+                std::fs::remove_dir_all(file.path())
+                    .context(IoSnafu { what: "remove", path: file.path() })?
+            } else {
+                files.remove(&file.file_name().to_string_lossy())?
             }
         }
         Ok(())

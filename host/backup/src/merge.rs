@@ -186,7 +186,7 @@ impl Reader {
                 }
                 for set in sets.into_iter().rev() {
                     if set.time > time {
-                        self.note_ends(set);
+                        self.record_lease_ends(set);
                     } else if set.time > base {
                         self.change(&mut changed, set)?;
                     }
@@ -212,7 +212,7 @@ impl Reader {
     }
 
     /// Records which keys expire after the restore time, and when.
-    fn note_ends(&mut self, set: SavedSet) {
+    fn record_lease_ends(&mut self, set: SavedSet) {
         for (key, change) in set.changes.into_iter().rev() {
             match change {
                 SavedChange::Ended => self.ends.insert(key, set.time),
@@ -271,12 +271,11 @@ impl Reader {
                     *last = last.next();
                     if lease.is_private { *last } else { last.on(shard) }
                 };
-                lease.lease = match lease.is_private {
-                    true => new(),
-                    false => {
-                        let old = (from, lease.lease, shard);
-                        *self.renumbered.entry(old).or_insert_with(new)
-                    }
+                lease.lease = if lease.is_private {
+                    new()
+                } else {
+                    let old = (from, lease.lease, shard);
+                    *self.renumbered.entry(old).or_insert_with(new)
                 };
                 record.lease = lease.lease;
             }
@@ -302,9 +301,10 @@ impl Reader {
     /// Adjusts a lease listed at `listed` to the time it had remaining at the restore time.
     fn as_of_time(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
         let (due, time) = (listed.saturating_add(lease.left_ms), self.restore_point.time.get());
-        let left_ms = match due.saturating_add(EXPIRY_LAG_MS) < time {
-            true => lease.ttl_ms,
-            false => due.saturating_sub(time),
+        let left_ms = if due.saturating_add(EXPIRY_LAG_MS) < time {
+            lease.ttl_ms
+        } else {
+            due.saturating_sub(time)
         };
         LeaseEntry { left_ms, ..lease }
     }

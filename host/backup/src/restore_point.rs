@@ -114,7 +114,9 @@ pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError>
 /// Annotates a file error with the ranges that can still be restored.
 pub fn with_ranges(files: &Files, error: BackupError) -> BackupError {
     match ranges(files) {
-        Ok(ranges) if !ranges.is_empty() => BackupError::Partly { source: Box::new(error), ranges },
+        Ok(ranges) if !ranges.is_empty() => {
+            BackupError::PartiallyRestorable { source: Box::new(error), ranges }
+        }
         _ => error,
     }
 }
@@ -144,9 +146,10 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<RestorePoint, Backup
     };
     bases.retain(|(_, manifest)| manifest.time <= time);
     let Some((base, manifest)) = bases.pop() else { return Err(no_restore_point()) };
-    let segments = match manifest.time == time {
-        true => vec![],
-        false => between(&changes, manifest.time, time)?.ok_or_else(no_restore_point)?,
+    let segments = if manifest.time == time {
+        vec![]
+    } else {
+        between(&changes, manifest.time, time)?.ok_or_else(no_restore_point)?
     };
     for segment in &segments {
         let reason = "it contains changes from a different cluster";

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long to copy between load checks, and how long to pause afterward.
 const TURN: Duration = Duration::from_millis(200);
-const REST: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(3);
 
 /// The time after which a backup stops pausing: half a view's lifetime.
 const YIELDS_FOR: Duration = Duration::from_secs(300);
@@ -27,7 +27,7 @@ const YIELDS_FOR: Duration = Duration::from_secs(300);
 const BUSY_COMMITS: u64 = 200;
 
 /// A time, and the number of commits up to then.
-type Look = (Timestamp, u64);
+type Sample = (Timestamp, u64);
 
 /// A throttle shared by all shards in a backup.
 pub struct Throttle<'a> {
@@ -41,8 +41,8 @@ pub struct Throttle<'a> {
 
 struct Progress {
     bytes: u64,
-    turn_begun: Instant,
-    look: Option<Look>,
+    slice_started: Instant,
+    sample: Option<Sample>,
 }
 
 impl<'a> Throttle<'a> {
@@ -53,7 +53,7 @@ impl<'a> Throttle<'a> {
             client,
             rate,
             begun,
-            progress: Mutex::new(Progress { bytes: 0, turn_begun: begun, look: None }),
+            progress: Mutex::new(Progress { bytes: 0, slice_started: begun, sample: None }),
         }
     }
 
@@ -66,21 +66,21 @@ impl<'a> Throttle<'a> {
             if let Some(early) = due.checked_sub(self.begun.elapsed()) {
                 sleep(early).await;
             }
-        } else if progress.turn_begun.elapsed() >= TURN && self.begun.elapsed() < YIELDS_FOR {
-            let look = self
+        } else if progress.slice_started.elapsed() >= TURN && self.begun.elapsed() < YIELDS_FOR {
+            let sample = self
                 .client
                 .mark(KeyRange::all())
                 .await
                 .ok()
                 .map(|mark| (mark.time, mark.commits()));
-            if progress.look.zip(look).is_some_and(|(before, now)| is_busy(before, now)) {
-                sleep(REST).await;
+            if progress.sample.zip(sample).is_some_and(|(before, now)| is_busy(before, now)) {
+                sleep(PAUSE).await;
             }
-            (progress.look, progress.turn_begun) = (look, Instant::now());
+            (progress.sample, progress.slice_started) = (sample, Instant::now());
         }
     }
 }
 
-fn is_busy((then, before): Look, (now, commits): Look) -> bool {
+fn is_busy((then, before): Sample, (now, commits): Sample) -> bool {
     commits.saturating_sub(before) * 1_000 > BUSY_COMMITS * now.since(then)
 }

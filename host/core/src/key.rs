@@ -223,9 +223,10 @@ impl KeyRange {
 
     /// Returns the rest of the range beyond `last`, in the direction of a scan.
     pub fn beyond(&self, last: &Key, reverse: bool) -> Self {
-        match reverse {
-            false => self.after(last),
-            true => Self { start: self.start.clone(), end: Some(last.clone().into()) },
+        if reverse {
+            Self { start: self.start.clone(), end: Some(last.clone().into()) }
+        } else {
+            self.after(last)
         }
     }
 

@@ -267,7 +267,12 @@ proptest! {
                     added.is_ok()
                 }
                 Step::Remove(node) => {
-                    placement.change(&PlacementChange::RemoveNode { node: id(node), force: true }, &alive).is_ok()
+                    placement
+                        .change(
+                            &PlacementChange::RemoveNode { node: id(node), force: true },
+                            &alive,
+                        )
+                        .is_ok()
                 }
                 Step::Move(shard, to) => {
                     let shard = ShardId::new(shard);
@@ -276,7 +281,8 @@ proptest! {
                 }
                 Step::Rebalance => {
                     placement.change(&PlacementChange::Rebalance, &alive).unwrap();
-                    let idle = |node: &NodeId| alive.contains(node) && !placement.nodes[node].leaves;
+                    let idle =
+                        |node: &NodeId| alive.contains(node) && !placement.nodes[node].leaves;
                     let mut counts = placement.counts();
                     counts.retain(|node, _| idle(node));
                     if before.is_settled() && down.is_empty() && !counts.is_empty() {

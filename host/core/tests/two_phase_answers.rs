@@ -150,9 +150,10 @@ fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
             let answer = answer(&ComponentRef::Hash(hash("two")), hash("two"));
             let mut again = Attempt::answering(first.world, 2, &wanted, answer);
             again.run();
-            assert!(
-                matches!(again.reply, Some(CoordinatorReply::Outcome(reported)) if !Outcome::is_refusal(&reported))
-            );
+            assert!(matches!(
+                again.reply,
+                Some(CoordinatorReply::Outcome(reported)) if !Outcome::is_refusal(&reported)
+            ));
             assert_eq!([&a, &b].map(|key| again.world.version(key)), [1; 2]);
             again.world.sweep();
             assert_eq!(locked(&again.world), 0);

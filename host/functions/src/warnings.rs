@@ -52,7 +52,7 @@ fn wrong_in_javascript(function: &FunctionSignature) -> Vec<String> {
              BigInt.asIntN(64, n)"
         ));
     }
-    match function.result.as_ref().map(alone) {
+    match function.result.as_ref().map(flattened) {
         Some(Type::U32) => warnings.push(format!(
             "{name}: JavaScript corrupts a returned u32 of 2147483648 or more: return result<u32, \
              string> instead"
@@ -81,10 +81,10 @@ fn has_bare_s64(ty: &Type) -> bool {
 }
 
 /// Unwraps a single-field record or tuple. Returns any other type unchanged.
-fn alone(ty: &Type) -> &Type {
+fn flattened(ty: &Type) -> &Type {
     match ty {
-        Type::Record(fields) if fields.len() == 1 => alone(&fields[0].ty),
-        Type::Tuple(parts) if parts.len() == 1 => alone(&parts[0]),
+        Type::Record(fields) if fields.len() == 1 => flattened(&fields[0].ty),
+        Type::Tuple(parts) if parts.len() == 1 => flattened(&parts[0]),
         _ => ty,
     }
 }

@@ -161,7 +161,8 @@ fn functions_context_is_that_of_the_entry() {
 
 #[test]
 fn functions_err_is_an_abort_without_writes() {
-    let body = r#"(memory (export "m") 1) (data (i32.const 0) "\01\00\00\00\10\00\00\00\02\00\00\00....no")
+    let body = r#"(memory (export "m") 1)
+        (data (i32.const 0) "\01\00\00\00\10\00\00\00\02\00\00\00....no")
         (func (export "run") (result i32) (i32.const 0))"#;
     let mut shard = Shard::new();
     let ty = "(result (result u32 (error string)))";

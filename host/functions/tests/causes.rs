@@ -52,7 +52,8 @@ fn functions_fault_names_a_full_stack_and_a_bad_allocator() {
     check(&load(70_000), GuestFault::OutOfBounds, None);
 
     let allocator = typed(
-        r#"(memory (export "m") 1) (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const -1))
+        r#"(memory (export "m") 1)
+            (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const -1))
         (func (export "run") (param i32 i32))"#,
         r#"(param "a" string)"#,
         r#"(memory (core memory $i "m")) (realloc (core func $i "r"))"#,

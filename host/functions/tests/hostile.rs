@@ -128,7 +128,8 @@ fn functions_refused_memory_may_be_survived() {
 fn functions_guest_may_reach_its_own_maximum() {
     let grow = |grow: &str| {
         let body = format!(
-            r#"(memory 1 2) (table 1 2 funcref) (func (export "run") (result i32) ({grow} (i32.const 2)))"#
+            r#"(memory 1 2) (table 1 2 funcref)
+                (func (export "run") (result i32) ({grow} (i32.const 2)))"#
         );
         assert_eq!(run(&typed(&body, "(result s32)", "")).end, returned(&[Val::S32(-1)]));
     };

@@ -52,12 +52,11 @@ impl DevCluster {
         timing: Timing,
     ) -> Result<DevCluster, ServerError> {
         let ticket = dir.join("ticket");
-        let bound = match ticket.exists() {
-            true => reopen(dir, nodes, shards, factor).await?,
-            false => {
-                let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT);
-                create(dir, nodes.unwrap_or(1), shards.unwrap_or(SHARDS_DEFAULT), factor).await?
-            }
+        let bound = if ticket.exists() {
+            reopen(dir, nodes, shards, factor).await?
+        } else {
+            let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT);
+            create(dir, nodes.unwrap_or(1), shards.unwrap_or(SHARDS_DEFAULT), factor).await?
         };
         let mut cluster = DevCluster { servers: vec![], ticket };
         // A node that runs keeps its port and its files until it is stopped.

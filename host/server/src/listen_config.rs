@@ -61,9 +61,10 @@ pub fn advertised(text: &str) -> Result<Address, String> {
             None => text.parse::<Address>().map_err(|error| error.to_string())?,
         },
     };
-    match address.socket().is_some_and(|addr| addr.ip().is_unspecified()) {
-        true => Err(format!("{text} is a wildcard address and cannot be advertised")),
-        false => Ok(address),
+    if address.socket().is_some_and(|addr| addr.ip().is_unspecified()) {
+        Err(format!("{text} is a wildcard address and cannot be advertised"))
+    } else {
+        Ok(address)
     }
 }
 

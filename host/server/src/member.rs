@@ -22,14 +22,14 @@ use aspen_net::{PeerAddr, Ticket};
 use aspen_node::{Identity, removal_notice};
 use tokio::time::timeout;
 
-use crate::server::{MismatchSnafu, Server, ServerError, must_be_alone, write_ticket};
+use crate::server::{MismatchSnafu, Server, ServerError, ensure_no_duplicate, write_ticket};
 
 /// How often a node checks its contact with the cluster.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout for asking the members whether this node was removed. When the entire cluster starts
 /// together, no member responds and every node waits this long.
-const ASK_WAIT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tracks membership until the node must stop, and returns the reason. `hints` are member addresses
 /// that may be newer than those the node knows.
@@ -54,14 +54,14 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
         // A node with no map, or one that predates its join, must also be reachable to receive the
         // map.
         if map.placement.address(node.id()) != Some(address.as_str()) {
-            silent = match must_be_alone(node, own, silent.unwrap_or(own), silent).await {
+            silent = match ensure_no_duplicate(node, own, silent.unwrap_or(own), silent).await {
                 Ok(silent) => silent,
                 Err(copy) => return copy,
             };
             node.announce_address(hints).await;
         }
         // Check again periodically even if nothing changes.
-        let _ = timeout(LOOK_EVERY, node.map_after(map.epoch)).await;
+        let _ = timeout(POLL_INTERVAL, node.map_after(map.epoch)).await;
         let identity = server.directory().identity().ok().filter(|_| !node.is_led());
         is_removed = match identity {
             Some(identity) => was_removed(dir, &identity).await,
@@ -87,7 +87,7 @@ pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
     others.truncate(TICKET_NODES_MAX);
     let asked = Ticket::new(identity.cluster, others, ticket.secret().cloned());
     let Ok(asked) = asked else { return false };
-    let options = Options { limit: ASK_WAIT, attempt: ASK_WAIT };
+    let options = Options { limit: PROBE_TIMEOUT, attempt: PROBE_TIMEOUT };
     let client = match Client::connect_with(&asked, options).await {
         Ok(client) => client,
         Err(ConnectError::Request { source: RequestError::Denied { reason } }) => {

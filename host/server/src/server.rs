@@ -178,7 +178,7 @@ impl BoundServer {
         let node = ShardedRaftNode::start(config, log, transport.clone(), functions).await?;
         let joined_at = known.peers.iter().find(|peer| peer.id == address.id).copied();
         let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };
-        let checked = must_be_alone(&node, address, before, None).await;
+        let checked = ensure_no_duplicate(&node, address, before, None).await;
         let checked = checked.and_then(|silent| {
             // A failed start leaves the directory unchanged.
             let saved = if rescued != known { directory.save(&rescued) } else { Ok(()) };
@@ -254,7 +254,7 @@ async fn bind_socket(secret: Secret, bind: SocketAddr) -> Result<Arc<IrohTranspo
 /// cannot share an address, so if the cluster has a different address for the node than this
 /// directory does, nothing may respond there. A node without a placement map probes `before`
 /// instead. Returns the probed address; skips the probe if it equals `silent`.
-pub(crate) async fn must_be_alone(
+pub(crate) async fn ensure_no_duplicate(
     node: &ShardedRaftNode,
     own: PeerAddr,
     before: PeerAddr,

@@ -137,8 +137,8 @@ pub enum AccessError {
     KnownKey { principal: Name },
     #[snafu(display("invalid client public key"))]
     BadKey,
-    #[snafu(display("a {of} must have {lacks}: remove it instead"))]
-    Nothing { of: &'static str, lacks: &'static str },
+    #[snafu(display("a {of} must have {required}: remove it instead"))]
+    Nothing { of: &'static str, required: &'static str },
     /// Ensures that at least one administrator remains.
     #[snafu(display("cannot revoke your own permissions: another administrator must do so"))]
     Own,
@@ -259,9 +259,9 @@ impl AccessList {
             Some(list.grant(principal))
         };
         let (before, after) = (grant(self), grant(&next));
-        let stays = |after: &Grant, until| after.is_admin() && after.until == until;
-        let is_own =
-            before.is_some_and(|before| !after.is_some_and(|after| stays(&after, before.until)));
+        let is_still_admin = |after: &Grant, until| after.is_admin() && after.until == until;
+        let is_own = before
+            .is_some_and(|before| !after.is_some_and(|after| is_still_admin(&after, before.until)));
         let cuts_own_key = matches!(change, AccessChange::RotateKey { principal, key, overlap_ms }
             if self.find(by) == Some(principal) && *key != by && *overlap_ms < OWN_ROTATION_MS_MIN);
         ensure!(!is_own && !cuts_own_key, OwnSnafu);
@@ -278,7 +278,10 @@ impl AccessList {
     fn apply(&mut self, change: &AccessChange, now: Timestamp) -> Result<(), AccessError> {
         match change {
             AccessChange::SetRole { role, permissions } => {
-                ensure!(!permissions.is_empty(), NothingSnafu { of: "role", lacks: "permissions" });
+                ensure!(
+                    !permissions.is_empty(),
+                    NothingSnafu { of: "role", required: "permissions" }
+                );
                 self.roles.insert(role.clone(), permissions.clone());
             }
             AccessChange::RemoveRole { role } => {
@@ -307,7 +310,10 @@ impl AccessList {
                 if let Some(role) = unknown {
                     return NoRoleSnafu { role: role.clone() }.fail();
                 }
-                ensure!(!next.roles.is_empty(), NothingSnafu { of: "principal", lacks: "roles" });
+                ensure!(
+                    !next.roles.is_empty(),
+                    NothingSnafu { of: "principal", required: "roles" }
+                );
                 self.principals.insert(principal.clone(), next);
             }
             AccessChange::SetKeyScope { names, keys } if keys.is_empty() => {

@@ -121,9 +121,10 @@ pub fn run<S: State>(
             Ok(called.ended.clone())
         }
     };
-    let schedule = match is_injected(Bug::RunAgain) {
-        true => Schedule { every_ms: schedule.every_ms.or(Some(1_000)), ..schedule },
-        false => schedule,
+    let schedule = if is_injected(Bug::RunAgain) {
+        Schedule { every_ms: schedule.every_ms.or(Some(1_000)), ..schedule }
+    } else {
+        schedule
     };
     replace(state, name, schedule.after_run(LastRun { time: context.time, ended }));
     Ok(effect)

@@ -106,9 +106,10 @@ impl ReadAhead {
             last.map(|last| rest.beyond(&last.key, reverse))
         };
         let lefts = pages.iter().filter_map(left);
-        scan.rest = match reverse {
-            false => lefts.min_by(|a, b| a.start.cmp(&b.start)),
-            true => lefts.max_by(|a, b| a.end.cmp(&b.end)),
+        scan.rest = if reverse {
+            lefts.max_by(|a, b| a.end.cmp(&b.end))
+        } else {
+            lefts.min_by(|a, b| a.start.cmp(&b.start))
         };
         let piece = match (&scan.rest, reverse) {
             (None, _) => rest.clone(),
@@ -129,9 +130,10 @@ impl ReadAhead {
         for (key, record) in &items {
             self.bytes += key.as_bytes().len() + record.value.as_bytes().len();
         }
-        match reverse {
-            false => scan.items.extend(items),
-            true => scan.items.extend(items.into_iter().rev()),
+        if reverse {
+            scan.items.extend(items.into_iter().rev())
+        } else {
+            scan.items.extend(items)
         }
         self.check()
     }

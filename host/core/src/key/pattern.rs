@@ -96,10 +96,7 @@ impl Pattern {
 
     /// Returns true if this pattern matches everything that `other` does.
     pub fn includes(&self, other: &Pattern) -> bool {
-        match self.is_prefix {
-            true => other.begin.starts_with(&self.begin),
-            false => self == other,
-        }
+        if self.is_prefix { other.begin.starts_with(&self.begin) } else { self == other }
     }
 }
 

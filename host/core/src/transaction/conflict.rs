@@ -56,9 +56,10 @@ impl Conflicts {
         let key = conflict.key.as_bytes().len();
         let bytes =
             conflict.record.as_ref().map_or(0, |record| key + record.value.as_bytes().len());
-        match bytes <= self.space {
-            true => self.space -= bytes,
-            false => conflict.record = None,
+        if bytes <= self.space {
+            self.space -= bytes
+        } else {
+            conflict.record = None
         }
         self.found.push(conflict);
     }

@@ -326,19 +326,28 @@ fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     /// The keys are all short strings over a few bytes, including those next to the range's.
     #[test]
-    fn pattern_around_a_range_has_its_keys_and_is_the_narrowest(start in any_bytes(), end in any_bytes(), has_end in any::<bool>()) {
+    fn pattern_around_a_range_has_its_keys_and_is_the_narrowest(
+        start in any_bytes(),
+        end in any_bytes(),
+        has_end in any::<bool>(),
+    ) {
         let end = has_end.then(|| end.into());
         let range = KeyRange { start: start.into(), end };
         prop_assume!(!range.is_empty());
         let letters = [0, 1, 2, 254, 255];
         let longer = |keys: &Vec<Vec<u8>>| -> Vec<Vec<u8>> {
-            keys.iter().flat_map(|key| letters.map(|letter| [&key[..], &[letter]].concat())).collect()
+            keys.iter()
+                .flat_map(|key| letters.map(|letter| [&key[..], &[letter]].concat()))
+                .collect()
         };
         let mut all = vec![vec![vec![]]];
         (0..5).for_each(|_| all.push(longer(all.last().unwrap())));
-        let keys: Vec<Vec<u8>> = all.concat().into_iter().filter(|key| !key.is_empty() && range.contains(key)).collect();
+        let keys: Vec<Vec<u8>> =
+            all.concat().into_iter().filter(|key| !key.is_empty() && range.contains(key)).collect();
         prop_assume!(!keys.is_empty());
-        let has = |pattern: &Pattern, key: &[u8]| pattern.includes(&Pattern::of_key(&Key::new(key.to_vec()).unwrap()));
+        let has = |pattern: &Pattern, key: &[u8]| {
+            pattern.includes(&Pattern::of_key(&Key::new(key.to_vec()).unwrap()))
+        };
         let around = Pattern::around(&range);
         prop_assert!(keys.iter().all(|key| has(&around, key)), "{around} {range:?}");
         // No longer prefix covers all of them.

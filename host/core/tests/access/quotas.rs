@@ -135,12 +135,17 @@ fn quota_with_a_wrong_count_is_found() {
 
 proptest! {
     #[test]
-    fn quotas_over_a_key_are_those_of_its_prefixes(prefixes in prop::collection::btree_set("[ab]{0,4}", 0..12), key in "[ab]{1,5}") {
+    fn quotas_over_a_key_are_those_of_its_prefixes(
+        prefixes in prop::collection::btree_set("[ab]{0,4}", 0..12),
+        key in "[ab]{1,5}",
+    ) {
         let mut quotas = Quotas::default();
         prefixes.iter().for_each(|prefix| quotas.restore(quota(&format!("{prefix}*"), 1)));
         let wanted = prefixes.iter().rev().filter(|prefix| key.starts_with(*prefix));
         let found = quotas.over(key.as_bytes());
-        prop_assert!(found.iter().map(|quota| quota.prefix.begin()).eq(wanted.map(String::as_bytes)));
+        prop_assert!(
+            found.iter().map(|quota| quota.prefix.begin()).eq(wanted.map(String::as_bytes))
+        );
     }
 
     #[test]

@@ -138,7 +138,7 @@ fn tenant_displaces_only_its_own_sessions_and_outcomes() {
         assert!(sessions.held().0.held(owner("eve")) <= share_of(SESSIONS_MAX));
     }
     assert_eq!(sessions.held().1.held(owner("eve")), share_of(SESSIONS_BYTES_MAX));
-    assert_eq!(sessions.look(&request(1), &Caller::LOCAL), RequestStatus::Repeat("kept".into()));
+    assert_eq!(sessions.status(&request(1), &Caller::LOCAL), RequestStatus::Repeat("kept".into()));
 }
 
 #[test]

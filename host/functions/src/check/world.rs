@@ -30,15 +30,18 @@ pub(super) fn check_import(
     toolchain: impl Fn() -> Toolchain,
 ) -> Result<(), ComponentError> {
     let offered = offered(name);
-    let remedy = || match name.starts_with("wasi:") {
-        true => format!(
-            "functions have no file access and must get time and randomness from \
+    let remedy = || {
+        if name.starts_with("wasi:") {
+            format!(
+                "functions have no file access and must get time and randomness from \
              aspen:function/context: {}",
-            toolchain().without_wasi()
-        ),
-        false => "the available interfaces are aspen:function/store@0.1.0 and \
+                toolchain().without_wasi()
+            )
+        } else {
+            "the available interfaces are aspen:function/store@0.1.0 and \
             aspen:function/context@0.1.0"
-            .into(),
+                .into()
+        }
     };
     let item = types.component_item_for_import(name);
     let Some(ComponentEntityType::Instance(id)) = item.map(|item| item.ty) else {

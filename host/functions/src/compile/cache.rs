@@ -186,7 +186,7 @@ impl Claim<'_> {
     ) -> Result<CompileResult, HostError> {
         let Some(bytes) = bytes()? else { return Ok(None) };
         let compiler = self.shared.compilers.of(Class::of(bytes.len()));
-        let compiled = compiler.make_ready(self.hash, &bytes)?.map(Arc::new);
+        let compiled = compiler.prepare(self.hash, &bytes)?.map(Arc::new);
         self.compiled = Some(compiled.clone());
         Ok(compiled)
     }

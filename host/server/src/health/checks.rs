@@ -77,28 +77,33 @@ fn by_node<T: Ord>(
 
 /// Groups without a leader. Where only failed replicas are missing, those have their own lines.
 fn quorum(diagnosis: &Diagnosis<'_>) -> Vec<String> {
-    let (silent, mut lacking) = (diagnosis.silent(), BTreeMap::<Vec<NodeId>, Vec<ShardId>>::new());
+    let (silent, mut leaderless) =
+        (diagnosis.silent(), BTreeMap::<Vec<NodeId>, Vec<ShardId>>::new());
     for shard in diagnosis.without_leader() {
         let mut missing = diagnosis.missing(shard);
         missing.retain(|node| silent.contains(node));
-        match diagnosis.has_quorum(shard) {
-            true => lacking.entry(vec![]).or_default().push(shard),
-            false if missing.is_empty() => {}
-            false => lacking.entry(missing).or_default().push(shard),
+        if diagnosis.has_quorum(shard) {
+            leaderless.entry(vec![]).or_default().push(shard);
+        } else if !missing.is_empty() {
+            leaderless.entry(missing).or_default().push(shard);
         }
     }
-    let line = |(missing, shards): (Vec<NodeId>, Vec<ShardId>)| match missing.is_empty() {
-        true => format!(
-            "no leader for {}, although a quorum is reachable: check the network between the nodes",
-            names(&shards)
-        ),
-        false => format!(
-            "no quorum for {}, so requests cannot be served: restart {}",
-            names(&shards),
-            missing.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" and "),
-        ),
+    let line = |(missing, shards): (Vec<NodeId>, Vec<ShardId>)| {
+        if missing.is_empty() {
+            format!(
+                "no leader for {}, although a quorum is reachable: check the network between \
+                 the nodes",
+                names(&shards)
+            )
+        } else {
+            format!(
+                "no quorum for {}, so requests cannot be served: restart {}",
+                names(&shards),
+                missing.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" and "),
+            )
+        }
     };
-    lacking.into_iter().map(line).collect()
+    leaderless.into_iter().map(line).collect()
 }
 
 fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
@@ -109,11 +114,10 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
             if reason.starts_with(WAITS_FOR_SNAPSHOT) {
                 return format!("{shards} on {node}: {reason}: recovery is automatic");
             }
-            let remedy = match lacks_space(&reason) {
-                true => {
-                    format!("free up disk space on {node}; it will restart automatically")
-                }
-                false => format!("restart {node}"),
+            let remedy = if lacks_space(&reason) {
+                format!("free up disk space on {node}; it will restart automatically")
+            } else {
+                format!("restart {node}")
             };
             format!("{shards} FAILED on {node}: {reason}: {remedy}")
         },
@@ -126,9 +130,10 @@ fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let line = |node: NodeId| {
         let at = diagnosis.info.placement.address(node).unwrap_or_default();
         let at = at.split_once('@').map_or(at, |(_, at)| at);
-        let or_else = match is_lost {
-            true => "or see `aspen backup from-node` if it is permanently lost".into(),
-            false => format!("or remove it with `aspen cluster remove-node {}`", node.get()),
+        let or_else = if is_lost {
+            "or see `aspen backup from-node` if it is permanently lost".into()
+        } else {
+            format!("or remove it with `aspen cluster remove-node {}`", node.get())
         };
         format!("{node} ({at}) is unreachable: restart it, {or_else}")
     };
@@ -171,7 +176,7 @@ fn replica_count(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let line =
         format!("{}: fewer than {wanted} replicas: run `aspen cluster rebalance`", names(&short));
     let system = "the system group has fewer than 3 voters: wait for the new nodes to catch up";
-    let system = diagnosis.lacks_system_voters().then(|| system.into());
+    let system = diagnosis.needs_system_voters().then(|| system.into());
     (!short.is_empty()).then_some(line).into_iter().chain(system).collect()
 }
 

@@ -73,7 +73,7 @@ impl<'a> Diagnosis<'a> {
 
     /// Returns true if all nodes respond and the system group could have three voters but has
     /// fewer.
-    pub fn lacks_system_voters(&self) -> bool {
+    pub fn needs_system_voters(&self) -> bool {
         let nodes = self.info.placement.nodes.values().filter(|node| !node.leaves).count();
         nodes >= 3 && self.silent().is_empty() && self.voters(ShardId::SYSTEM).len() < 3
     }

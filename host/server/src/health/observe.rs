@@ -53,7 +53,7 @@ impl Observation {
             if let Some(first) = &lagging {
                 found.retain(|replica, position| first.get(replica) == Some(position));
             }
-            let is_changing = diagnosis.may_elect() || diagnosis.lacks_system_voters();
+            let is_changing = diagnosis.may_elect() || diagnosis.needs_system_voters();
             if is_over || found.is_empty() && (!is_changing || Instant::now() >= until) {
                 let is_led = diagnosis.without_leader().is_empty();
                 let consumers = if is_led { consumers(client).await } else { vec![] };
