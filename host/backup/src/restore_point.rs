@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_of_a_moment_begin_where_a_later_change_may_be() {
+    fn restore_starts_at_the_first_segment_with_later_changes() {
         let (_directory, files) = segments(&[(10, 20), (20, 30), (40, 50), (50, 60)]);
         let found = |from, to| {
             let found = between(&files, from, to).unwrap();

@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn length_is_checked_when_made() {
+    fn length_is_checked_on_construction() {
         for (bytes, good) in
             [(0, false), (1, true), (KEY_BYTES_MAX, true), (KEY_BYTES_MAX + 1, false)]
         {
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn prefix_range_ends_behind_its_last_key() {
+    fn prefix_range_ends_after_its_last_key() {
         let check = |prefix: &[u8], inside: &[u8], outside: &[u8]| {
             let range = KeyRange::prefix(prefix.to_vec());
             assert!(range.contains(inside), "{range:?} {inside:?}");

@@ -123,7 +123,7 @@ fn request_of_an_unknown_key_to_the_session_is_refused() {
 }
 
 #[test]
-fn session_expires_by_entry_time_alone() {
+fn session_expires_only_by_entry_time() {
     let mut shard = Shard::new();
     shard.clock += SESSION_IDLE_MS;
     assert!(matches!(shard.call("append"), Outcome::Returned { .. }));
@@ -132,7 +132,7 @@ fn session_expires_by_entry_time_alone() {
 }
 
 #[test]
-fn entry_time_never_goes_back() {
+fn entry_time_is_monotonic() {
     let mut shard = Shard::new();
     shard.clock = 500;
     let Outcome::Committed { time, .. } = shard.transact(vec![], vec![set("a", "1")]) else {
@@ -156,7 +156,7 @@ fn function_that_fails_writes_nothing_and_the_next_call_works() {
 }
 
 #[test]
-fn fault_of_the_machine_is_no_outcome() {
+fn host_error_is_not_an_outcome() {
     let mut shard = Shard::new();
     let request = shard.next();
     assert!(shard.try_entry(request, call("break")).is_err());
@@ -188,7 +188,7 @@ fn sharding_key_of_another_shard_is_refused() {
 }
 
 #[test]
-fn transaction_over_the_limits_is_refused_whole() {
+fn oversized_transaction_is_rejected() {
     let mut shard = Shard::new();
     let many = (0..=TXN_OPS_MAX).map(|n| set(&format!("k{n}"), "")).collect();
     let refusal = Refusal::TooManyReadsAndWrites { reads: 0, writes: TXN_OPS_MAX as u64 + 1 };

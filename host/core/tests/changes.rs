@@ -118,7 +118,7 @@ fn changes_that_are_too_large_begin_the_change_log_again() {
 }
 
 #[test]
-fn retention_is_changed_by_an_entry_and_forgets_at_once() {
+fn retention_change_compacts_immediately() {
     let mut shard = Shard::new();
     // Changes are discarded in parts, sized by the retention in effect when they were written.
     shard.run(Command::Retain(Retention { ms: 2_000, bytes: u64::MAX }));

@@ -124,7 +124,7 @@ fn join_that_was_interrupted_may_continue_at_another_address() {
 }
 
 #[test]
-fn ids_never_come_again() {
+fn ids_are_never_reused() {
     let mut placement = cluster(3, 8, 3);
     let alive = all(&placement);
     placement.change(&PlacementChange::RemoveNode { node: id(3), force: true }, &alive).unwrap();
@@ -136,7 +136,7 @@ fn ids_never_come_again() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_and_changes_nothing() {
+fn invalid_changes_are_rejected_without_effect() {
     let mut placement = cluster(4, 8, 3);
     let alive = all(&placement);
     let (s0, s9) = (ShardId::new(0), ShardId::new(9));
@@ -224,7 +224,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[test]
-fn rebalance_gives_back_a_replica_that_no_node_could_take() {
+fn rebalance_restores_a_missing_replica() {
     let mut placement = cluster(3, 2, 3);
     let add = PlacementChange::AddNode { address: address(4) };
     placement.change(&add, &all(&placement)).unwrap();

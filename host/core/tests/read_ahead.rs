@@ -63,7 +63,7 @@ fn nothing() -> ReadAhead {
 }
 
 #[test]
-fn read_ahead_asks_for_what_it_misses_and_names_what_it_reported() {
+fn read_ahead_requests_missing_keys_and_records_its_reads() {
     let mut known = nothing();
     assert!(known.get(&key("a")).is_err());
     assert_eq!(known.need(), Some(Need::Keys(vec![key("a")])));
@@ -139,7 +139,7 @@ fn read_ahead_names_a_range_up_to_the_last_key_that_was_reported() {
 
 /// Two shards with interleaved keys. The known range stops where the earliest partial page does.
 #[test]
-fn read_ahead_reads_a_range_of_several_shards_as_far_as_each_has_come() {
+fn read_ahead_merges_ranges_up_to_each_shards_progress() {
     let other = ShardId::new(4);
     for reverse in [false, true] {
         let mut known = nothing();

@@ -54,7 +54,7 @@ fn filled() -> Shard {
 }
 
 #[test]
-fn same_entries_give_the_same_hash_and_one_more_another() {
+fn hash_is_determined_by_the_entries() {
     let (one, mut other) = (filled(), filled());
     assert_eq!(hash(&one), hash(&other));
     assert_eq!(hash(&one).keys, 3);
@@ -140,7 +140,7 @@ fn hash_sees_names_and_what_lives_in_memory() {
 }
 
 #[test]
-fn hash_that_nobody_wants_any_more_ends() {
+fn abandoned_hash_is_canceled() {
     let shard = filled();
     let header = shard.model.header();
     let resident = shard.model.resident();

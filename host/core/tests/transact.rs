@@ -229,7 +229,7 @@ fn range_read_that_cannot_be_decided_is_refused() {
 }
 
 #[test]
-fn read_set_is_checked_whoever_asks() {
+fn read_set_is_always_validated() {
     let shard = Shard::new();
     let check = |reads: Vec<Read>| {
         let (view, resident) = (shard.model.view(), shard.model.resident());
@@ -247,7 +247,7 @@ fn read_set_is_checked_whoever_asks() {
 }
 
 #[test]
-fn conflict_carries_the_present_records_if_asked() {
+fn conflict_includes_current_records_on_request() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "now")]);
     for return_values in [false, true] {
@@ -262,7 +262,7 @@ fn conflict_carries_the_present_records_if_asked() {
 }
 
 #[test]
-fn time_to_live_ends_by_entry_time_alone() {
+fn ttl_expires_only_by_entry_time() {
     let mut shard = Shard::new();
     shard.operate(vec![put("a", "x", Expiry::After(500))]);
     shard.tick(1_499);
@@ -280,7 +280,7 @@ fn time_to_live_ends_by_entry_time_alone() {
 }
 
 #[test]
-fn write_decides_again_how_long_a_key_stays() {
+fn each_write_resets_the_ttl() {
     let mut shard = Shard::new();
     shard.operate(vec![put("a", "x", Expiry::After(500)), put("b", "x", Expiry::After(500))]);
     shard.operate(vec![put("a", "y", Expiry::Never), put("b", "y", Expiry::Keep)]);
@@ -323,7 +323,7 @@ fn lease_takes_its_keys_with_it() {
 }
 
 #[test]
-fn lease_that_is_gone_refuses_the_whole_transaction() {
+fn missing_lease_rejects_the_transaction() {
     let mut shard = Shard::new();
     let gone = LeaseId::new(9);
     let lease = shard.grant(500);
@@ -349,7 +349,7 @@ fn lease_that_is_gone_refuses_the_whole_transaction() {
 }
 
 #[test]
-fn lease_holds_a_bounded_number_of_keys_and_ends_in_bounded_steps() {
+fn lease_size_and_expiration_work_are_bounded() {
     let mut shard = Shard::new();
     let lease = shard.grant(500);
     let fill = |shard: &mut Shard, page: usize, lease| {
@@ -413,7 +413,7 @@ fn results_that_would_not_fit_refuse_the_transaction() {
 }
 
 #[test]
-fn largest_record_can_be_got_and_comes_with_a_conflict() {
+fn largest_record_fits_in_a_result_and_in_a_conflict() {
     let mut shard = Shard::new();
     let long = Key::new(vec![b'k'; KEY_BYTES_MAX]).unwrap();
     let value = value_of(vec![7; VALUE_BYTES_MAX]);

@@ -270,7 +270,7 @@ fn txn_range_of_all_shards_is_checked_on_each() {
 }
 
 #[test]
-fn txn_votes_say_what_the_operations_come_to() {
+fn txn_votes_include_operation_results() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let mut world = World::new();
     world.one(0, Command::Transact(transact(vec![], vec![set(&a, "1"), set(&a, "2")])));
@@ -351,7 +351,7 @@ fn txn_attempt_that_is_over_or_too_old_is_not_prepared_again() {
 }
 
 #[test]
-fn txn_locks_that_are_stored_are_those_that_are_loaded() {
+fn txn_locks_round_trip_through_storage() {
     let mut world = World::new();
     let changes =
         |world: &mut World| -> ResidentChanges { world.models[0].resident_mut().take_changes() };

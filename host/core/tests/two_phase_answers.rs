@@ -24,7 +24,7 @@ use cross_shard::{Attempt, World, key, set, transact};
 /// The client retries after a slow response. One attempt hits a conflict that has cleared when the
 /// other prepares. Whichever is logged first determines the outcome of both.
 #[test]
-fn txn_conflict_that_was_reported_is_the_answer_of_every_attempt() {
+fn txn_reported_conflict_is_the_outcome_of_every_attempt() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let reads = vec![Read::key(b.clone(), Expectation::Absent)];
     let wanted = transact(reads, vec![set(&a, "1"), set(&b, "1")]);

@@ -60,7 +60,7 @@ fn upload(shard: &mut Shard, name: &str, whole: &Bytes) -> Outcome {
 }
 
 #[test]
-fn parts_become_the_component_and_go() {
+fn parts_are_assembled_and_deleted() {
     let mut shard = Shard::new();
     let whole = large(1);
     let component = ComponentHash::of(&whole);
@@ -78,7 +78,7 @@ fn parts_become_the_component_and_go() {
 }
 
 #[test]
-fn part_out_of_order_changes_nothing_and_says_where_to_continue() {
+fn out_of_order_part_is_ignored_and_reports_where_to_resume() {
     let mut shard = Shard::new();
     let whole = large(1);
     let mib = UPLOAD_PART_BYTES_MAX;
@@ -157,7 +157,7 @@ fn upload_belongs_to_who_began_it() {
 }
 
 #[test]
-fn part_is_no_component_that_can_be_called() {
+fn upload_part_cannot_be_called() {
     let mut shard = Shard::new();
     shard.run(part(&large(1), 0));
     let row = *shard.model.resident().uploads.parts().next().unwrap();

@@ -52,7 +52,7 @@ fn functions_call_sees_its_own_writes_as_they_will_be() {
 }
 
 #[test]
-fn functions_deleted_key_is_gone_for_the_call() {
+fn functions_call_sees_its_own_deletes() {
     let body = r#"(data (i32.const 0) "key")
         (func $has (result i64) (i64.extend_i32_u (call $exists (i32.const 0) (i32.const 3))))
         (func $delete2 (result i64) (i64.extend_i32_u (call $delete (i32.const 0) (i32.const 3))))
@@ -107,7 +107,7 @@ fn functions_scan_pages_through_stored_and_own_keys() {
 
 /// Reads an existing and a missing key. The digits are both discriminants and the version.
 #[test]
-fn functions_many_keys_are_read_at_once() {
+fn functions_get_many_reads_multiple_keys() {
     let body = r#"(data (i32.const 0) "ab")
         (data (i32.const 8) "\00\00\00\00\01\00\00\00\01\00\00\00\01\00\00\00")
         (func (export "run") (result i64) (local $found i32)

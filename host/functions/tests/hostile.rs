@@ -274,7 +274,7 @@ fn functions_host_calls_cost_fuel() {
 }
 
 #[test]
-fn functions_key_of_another_shard_ends_the_call() {
+fn functions_key_on_another_shard_faults() {
     let body = r#"(data (i32.const 0) "elsewhere")
         (func (export "run") (result i64)
             (call $put (i32.const 0) (i32.const 4) (i32.const 0) (i32.const 0))

@@ -34,7 +34,7 @@ fn grows(pages: usize) -> Bytes {
 }
 
 #[test]
-fn memory_and_fuel_are_those_of_the_class() {
+fn class_determines_memory_and_fuel() {
     let mut shard = Shard::new();
     let small = (GUEST_MEMORY_BYTES_MAX >> 16) - 1;
     let large = (LARGE_GUEST_MEMORY_BYTES_MAX >> 16) - 1;
@@ -92,7 +92,7 @@ fn recursion_ends_at_the_same_depth_on_every_engine() {
 }
 
 #[test]
-fn large_component_runs_no_code_when_an_instance_is_made() {
+fn large_component_runs_no_code_at_instantiation() {
     let start = r#"(func $s) (start $s) (func (export "run"))"#;
     assert!(check(&plain(start)).is_ok());
     refused(&plain(start), "start function");

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_of_calls_that_say_something_and_bounded() {
+    fn call_log_is_bounded_and_skips_calls_without_output() {
         let mut notes = CallNotes::default();
         call(&mut notes, 1, "f", CallEndKind::Returned, &[]);
         call(&mut notes, 2, "f", CallEndKind::Faulted(GuestFault::OutOfFuel), &[]);

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn text_stands_for_itself_but_for_backslashes() {
+    fn text_is_literal_except_for_backslashes() {
         let check = |text: &str, want: &str| {
             assert_eq!(unescape(text).unwrap(), want.as_bytes(), "{text}");
         };

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn range_behind_a_whole_tag_is_on_one_shard() {
+    fn range_with_a_complete_tag_is_on_one_shard() {
         let router = ShardRouter::new(8).unwrap();
         let check = |range: KeyRange, want: Option<&str>| {
             let want = want.map(|key| router.shard(key.as_bytes()));

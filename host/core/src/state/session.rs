@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledging_the_future_forgets_only_the_past() {
+    fn acknowledging_unused_numbers_discards_only_earlier_outcomes() {
         let mut sessions = open();
         sessions.keep(&request(5, u64::MAX), Timestamp::new(1), Bytes::from_static(b"five"));
         assert!(matches!(
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn session_serves_its_owner_alone() {
+    fn session_is_private_to_its_owner() {
         let sessions = open();
         assert_eq!(
             sessions.status(&request(1, 0), &Caller::new([1; 32])),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_idle_session_gives_way_to_a_new_one() {
+    fn longest_idle_session_is_evicted() {
         let mut sessions = Sessions::default();
         for id in 1..=SESSIONS_MAX as u64 + 1 {
             sessions.open(SessionId::new(id), Caller::LOCAL, Owner::ADMIN, Timestamp::new(id));

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn oldest_tombstone_gives_way_and_lifts_the_horizon() {
+    fn evicting_the_oldest_tombstone_advances_the_horizon() {
         let mut tombstones = Tombstones::default();
         let key = |n: usize| Key::try_from(format!("{n:06}").as_str()).unwrap();
         for n in 1..=TOMBSTONES_MAX {

@@ -23,7 +23,7 @@ fn role(role: &str, permissions: &[&str]) -> AccessChange {
 }
 
 #[test]
-fn list_begins_with_those_who_could_do_everything_and_keeps_an_administrator() {
+fn list_starts_with_existing_keys_and_keeps_an_administrator() {
     let mut list = AccessList::founded([caller(1), caller(2)]);
     let now = Timestamp::new(1_000);
     let mut change = |change: AccessChange, by: u8| list.change(&change, caller(by), now);
@@ -44,7 +44,7 @@ fn list_begins_with_those_who_could_do_everything_and_keeps_an_administrator() {
 }
 
 #[test]
-fn change_of_the_list_is_whole_or_refused() {
+fn access_list_changes_are_atomic() {
     let mut list = AccessList::founded([caller(1)]);
     let before = list.clone();
     let mut refused = |change: AccessChange, want: &str| {

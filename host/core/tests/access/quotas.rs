@@ -90,7 +90,7 @@ fn quota_counts_old_keys_in_steps_while_they_change() {
 }
 
 #[test]
-fn quota_keeps_space_for_a_prepare_until_its_end() {
+fn quota_reserves_space_for_a_prepared_transaction() {
     let txn = |nonce| TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
     let prepare = |shard: &mut Shard, nonce, key| {
         let otherwise = Some(vec![set(key, "").into(), set(&format!("b{nonce}"), "").into()]);
@@ -135,7 +135,7 @@ fn quota_with_a_wrong_count_is_found() {
 
 proptest! {
     #[test]
-    fn quotas_over_a_key_are_those_of_its_prefixes(
+    fn quotas_apply_to_keys_by_prefix(
         prefixes in prop::collection::btree_set("[ab]{0,4}", 0..12),
         key in "[ab]{1,5}",
     ) {

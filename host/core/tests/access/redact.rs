@@ -92,7 +92,7 @@ fn note(by: u8, component: &str) -> CallNote {
 }
 
 #[test]
-fn answer_has_only_what_its_client_may_see() {
+fn response_contains_only_what_the_client_may_see() {
     let see = |response| redacted(&["dry-run:shop", "deploy:till", "read:a*"], response);
     let notes = vec![note(1, "other"), note(2, "other"), note(2, "till")];
     let kept = vec![CallNote { lines: vec![], ..note(1, "other") }, note(2, "till")];

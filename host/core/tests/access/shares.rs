@@ -68,7 +68,7 @@ fn call_by_name(alias: &str) -> Call {
 }
 
 #[test]
-fn lease_serves_its_owner_and_administrators_alone() {
+fn lease_is_restricted_to_its_owner_and_administrators() {
     let shard = &mut Shard::new();
     for holder in ["ada", "admin"] {
         let lease = grant(act(shard, holder));

@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn least_recently_used_component_goes_first() {
+    fn least_recently_used_component_is_evicted_first() {
         let mut slots = Slots::default();
         let hash = |number: usize| ComponentHash::of(&number.to_le_bytes());
         for number in 0..=COMPONENTS_READY_MAX {

@@ -217,7 +217,7 @@ mod tests {
                 if is_put {
                     overlay.put(name(number), value("new")).unwrap()
                 } else {
-                    drop(overlay.delete(&model, name(number)).unwrap())
+                    overlay.delete(&model, name(number)).unwrap();
                 }
             }
             let range =

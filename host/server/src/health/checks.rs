@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn full_disk_is_the_first_problem_and_not_a_node_that_is_away() {
+    fn full_disk_is_not_reported_as_an_unreachable_node() {
         let info = info(1, 2);
         let mut full = node(1, 2, None, Some("database or disk is full"));
         full.system = node(1, 0, Some(1), None).system;
