@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# What encryption inside of SQLite would cost a state: the same program, SQLCipher, with a key and without, in turns.
-# A million records as Aspen stores them, pages of 4 KiB, a cache of 16 MiB. Needs `sqlcipher` (a package of Debian).
+# Measures the cost of encryption in SQLite by running SQLCipher with and without a key. Uses one
+# million records, 4 KiB pages and a 16 MiB cache. Requires the Debian package `sqlcipher`.
 set -euo pipefail
 directory=$(mktemp -d)
 trap 'rm -rf "$directory"' EXIT
 
-# run plain|encrypted SQL. The key is a raw one, so no time goes into deriving it.
+# run plain|encrypted SQL. A raw key avoids the cost of key derivation.
 run() {
   local key=
   [ "$1" = plain ] || key="PRAGMA key = \"x'$(printf '%064d' 7)'\"; PRAGMA cipher_page_size = 4096;"

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Runs a bench under perf, and prints after each of its loads the shares of CPU time by crate, over nodes and client.
+# Runs a benchmark under perf and prints CPU time by crate for the last two seconds of each
+# workload, including both nodes and client.
 # Usage: benches/profile.sh target/release/aspen-bench --seconds 4 cluster embedded
-# Needs perf (Debian: linux-perf) and the right to sample all cores. Takes the last two seconds of each load.
+# Requires perf (Debian: linux-perf) and permission to sample all cores.
 set -euo pipefail
 data=target/perf.data
 perf record --quiet -a -F 2000 -k CLOCK_BOOTTIME -o "$data" -- "$@" | while read -r line; do

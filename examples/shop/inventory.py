@@ -11,7 +11,7 @@ import aspen
 
 
 class Levels(aspen.TypedDict):
-    """Units of an item. Reservations whose time is over count as free, up to 300 of them at a time."""
+    """An item's stock levels. Up to 300 expired reservations are counted as free."""
 
     free: int
     reserved: int
@@ -19,7 +19,7 @@ class Levels(aspen.TypedDict):
 
 
 class Inventory(aspen.Component):
-    """Stock that is reserved for a while, then sold or given back."""
+    """Inventory with expiring reservations."""
 
     def __init__(self, client: aspen.Client, name: str = "inventory") -> None:
         super().__init__(client, name)
@@ -33,8 +33,8 @@ class Inventory(aspen.Component):
         return returned
 
     def reserve(self, item: str, order: str, units: int, for_ms: int, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Reserves units for an order, for `for-ms`. Returns the end of the reservation (ms since 1970). A
-        repeat for the same order returns the first answer.
+        """Reserves units for `for-ms` milliseconds and returns the expiry time in Unix milliseconds.
+        Idempotent: repeating an order returns the original result.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -42,7 +42,7 @@ class Inventory(aspen.Component):
         return returned
 
     def confirm(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Sells the units that are reserved for an order. A repeat changes nothing.
+        """Sells the units reserved for an order. Idempotent.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -50,7 +50,7 @@ class Inventory(aspen.Component):
         return returned
 
     def release(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> bool:
-        """Gives back the units that are reserved for an order. Returns true if a reservation existed.
+        """Releases an order's reservation. Returns true if it existed.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -58,7 +58,7 @@ class Inventory(aspen.Component):
         return returned
 
     def show(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Returns the levels of an item. Only reads.
+        """Returns the levels of an item. Read-only.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -66,8 +66,8 @@ class Inventory(aspen.Component):
         return returned
 
     def give_back(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Gives back up to 300 reservations whose time is over. Returns their number. Each `reserve` does the
-        same: this function is for an item where more reservations lapse at a time.
+        """Releases up to 300 expired reservations and returns the count. `reserve` also does this, so
+        it is needed only when many reservations expire together.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -76,7 +76,7 @@ class Inventory(aspen.Component):
 
 
 class AsyncInventory(aspen.AsyncComponent):
-    """Stock that is reserved for a while, then sold or given back."""
+    """Inventory with expiring reservations."""
 
     def __init__(self, client: aspen.AsyncClient, name: str = "inventory") -> None:
         super().__init__(client, name)
@@ -90,8 +90,8 @@ class AsyncInventory(aspen.AsyncComponent):
         return returned
 
     async def reserve(self, item: str, order: str, units: int, for_ms: int, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Reserves units for an order, for `for-ms`. Returns the end of the reservation (ms since 1970). A
-        repeat for the same order returns the first answer.
+        """Reserves units for `for-ms` milliseconds and returns the expiry time in Unix milliseconds.
+        Idempotent: repeating an order returns the original result.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -99,7 +99,7 @@ class AsyncInventory(aspen.AsyncComponent):
         return returned
 
     async def confirm(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Sells the units that are reserved for an order. A repeat changes nothing.
+        """Sells the units reserved for an order. Idempotent.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -107,7 +107,7 @@ class AsyncInventory(aspen.AsyncComponent):
         return returned
 
     async def release(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> bool:
-        """Gives back the units that are reserved for an order. Returns true if a reservation existed.
+        """Releases an order's reservation. Returns true if it existed.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -115,7 +115,7 @@ class AsyncInventory(aspen.AsyncComponent):
         return returned
 
     async def show(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Returns the levels of an item. Only reads.
+        """Returns the levels of an item. Read-only.
 
         Raises `FunctionError` with a value of the type `str`.
         """
@@ -123,8 +123,8 @@ class AsyncInventory(aspen.AsyncComponent):
         return returned
 
     async def give_back(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Gives back up to 300 reservations whose time is over. Returns their number. Each `reserve` does the
-        same: this function is for an item where more reservations lapse at a time.
+        """Releases up to 300 expired reservations and returns the count. `reserve` also does this, so
+        it is needed only when many reservations expire together.
 
         Raises `FunctionError` with a value of the type `str`.
         """

@@ -43,7 +43,7 @@ expect 200 '{"free":0,"reserved":0,"sold":0}' GET ''
 expect 200 '{"free":10,"reserved":0,"sold":0}' POST /stock '{"units":10}'
 expect 200 '{"until":TIME}' PUT /orders/1 '{"units":7}'
 expect 200 '{"until":TIME}' PUT /orders/1 '{"units":7}'
-expect 409 '{"error":"4 wanted, 3 free"}' PUT /orders/2 '{"units":4}'
+expect 409 '{"error":"4 requested, 3 available"}' PUT /orders/2 '{"units":4}'
 expect 200 '{"free":3,"reserved":0,"sold":7}' PUT /orders/1/payment
 expect 200 '{"until":TIME}' PUT /orders/3 '{"units":3}'
 expect 200 '{"released":true}' DELETE /orders/3

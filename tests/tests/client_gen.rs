@@ -167,13 +167,13 @@ fn client_gen_says_what_is_wrong() {
         |levels| format!("record r0 {{ a: u8 }} {} export f: func(r: r{levels});", doubled(levels));
     world(&doubled(40), "\"f\" cannot be called: its types have more than 1000 parts");
     let long = ["u8"; 13].join(", ");
-    world(&format!("export f: func(t: tuple<{long}>);"), "a tuple of more than 12 parts");
+    world(&format!("export f: func(t: tuple<{long}>);"), "a tuple with more than 12 elements");
     world(
         "record w { x: u8 } export f: func(w: w);",
-        "the client of w and type w would both be W in Rust: give the client another name",
+        "the client of w and type w would both be W in Rust; choose a different client name",
     );
     let two = "package a:b; world x { export f: func(); } world y { export f: func(); }";
-    check("two.wit", two, Options::default(), "name one with --world");
+    check("two.wit", two, Options::default(), "select a world with --world");
     let world = Options { world: Some("z".into()), ..Options::default() };
     check("two.wit", two, world.clone(), "World `z` not found in package `a:b`");
     check("two.wit", two, Options { world: Some("y".into()), ..named("no name") }, "\"no name\"");

@@ -42,12 +42,12 @@ fn bytes(number: impl TryInto<u64>) -> String {
 }
 
 fn wit() -> Vec<Phrase> {
-    let fuel = "Every call has fuel: {}, or {} if the component is larger than {}.";
+    let fuel = "The fuel limit per call is {}, or {} if the component is larger than {}.";
     vec![
         (fuel, vec![n(CALL_FUEL_MAX), n(LARGE_CALL_FUEL_MAX), bytes(COMPONENT_BYTES_MAX)]),
         ("a host call costs {}, and {} per byte in and out", vec![n(HOST_CALL_FUEL), n(BYTE_FUEL)]),
         (
-            "a scan costs {}, {} per byte, and {} per key that it passes",
+            "a scan costs {}, {} per byte, and {} per key visited",
             vec![n(SCAN_FUEL), n(BYTE_FUEL), n(SCAN_ENTRY_FUEL)],
         ),
         ("`get-many` costs {}, and the price of a `get` for each key", vec![n(HOST_CALL_FUEL)]),
@@ -105,10 +105,7 @@ fn files() -> Vec<(&'static str, Vec<Phrase>)> {
         ("examples/bank-c/bindings/bank.h", bindings),
         ("guest-sdk/src/store.rs", [store, host_functions()].concat()),
         ("guest-sdk/src/context.rs", vec![host_log()]),
-        (
-            "guest-sdk/src/keys.rs",
-            vec![("The store takes keys of up to {} bytes", vec![n(KEY_BYTES_MAX)])],
-        ),
+        ("guest-sdk/src/keys.rs", vec![("Keys can be at most {} bytes", vec![n(KEY_BYTES_MAX)])]),
         ("examples/inventory/src/lib.rs", may_write()),
         ("examples/order-book/src/lib.rs", may_write()),
         (

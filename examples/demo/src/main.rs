@@ -55,7 +55,7 @@ async fn run(options: Options) -> Result<(), Failure> {
     let next_to_this = || Ok::<_, Failure>(std::env::current_exe()?.with_file_name("aspen"));
     let aspen = aspen.map_or_else(next_to_this, Ok)?;
     let purchases = purchases::read(&input)?;
-    println!("input     {} purchases of {}", purchases.len(), input.display());
+    println!("input     {} purchases from {}", purchases.len(), input.display());
 
     let built =
         aspen_toolchain::build::build(&function, &aspen_toolchain::build::BuildOptions::default())?;

@@ -1,6 +1,6 @@
 //! Kills the worker process at random and checks that every order is delivered and counted once.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
+#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};

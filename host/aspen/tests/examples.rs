@@ -166,7 +166,7 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
     assert_eq!(call(&["tour", "t", "0"]).1, "founder admin");
     assert_eq!(aspen(&["put", "{t}", "x"]).0, Some(0));
     let (_, _, fault) = call(&["add", "{t}", "5"]);
-    assert!(fault.contains("app.ts:5: RangeError: the value is no number of 8 bytes"), "{fault}");
+    assert!(fault.contains("app.ts:5: RangeError: value is not 8 bytes long"), "{fault}");
 
     let source = std::fs::read_to_string(project.join("app.ts")).unwrap();
     for (mistake, message) in [

@@ -67,10 +67,10 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
     let module = fs::read(&core).context(FileSnafu { path: &core })?;
     let component = encode(&module);
     if let Err(error) = &component
-        && error.is_of_javascript()
-        && let Some(way) = crates.javascript()
+        && error.requires_javascript()
+        && let Some(chain) = crates.javascript()
     {
-        return JavaScriptSnafu { way }.fail();
+        return JavaScriptSnafu { chain }.fail();
     }
     let component = component.context(ComponentSnafu { path: &core })?;
     let path = core.with_extension("component.wasm");

@@ -132,7 +132,7 @@ impl TestEngine {
         let args = arguments(signature, &request.args)?;
         let model = load(&request.records)?;
         let before = Revision::new(request.revision.parse()?);
-        let caller = unhex(&request.caller)?.try_into().map_err(|_| "a caller is 32 bytes")?;
+        let caller = unhex(&request.caller)?.try_into().map_err(|_| "caller must be 32 bytes")?;
         let mut roles = request.roles.clone();
         roles.sort();
         roles.dedup();
@@ -152,7 +152,7 @@ impl TestEngine {
         };
         let view = RuleCheck::new(&model);
         let mut called = self.functions.call(&view, &input)?;
-        called.writes.iter().for_each(|write| view.note(write.key().as_bytes()));
+        called.writes.iter().for_each(|write| view.record_key(write.key().as_bytes()));
         let log = called.take_lines();
         let broken_rule = if request.cross_shard {
             view.limit_fault(called.writes.len())
@@ -222,7 +222,7 @@ impl<'a> RuleCheck<'a> {
         Some(refusal.to_string())
     }
 
-    fn note(&self, key: &[u8]) {
+    fn record_key(&self, key: &[u8]) {
         let mut keys = self.keys.borrow_mut();
         if keys.len() < 2 && keys.iter().all(|first| tag(first) != tag(key)) {
             keys.push(key.to_vec());
@@ -232,14 +232,14 @@ impl<'a> RuleCheck<'a> {
     fn tag_fault(&self) -> Option<String> {
         if let Some(range) = self.wide.get() {
             return Some(format!(
-                "the scan of {range:?} can reach another tag: start the range with a whole \
-                 {{tag}}, or make the call cross-shard (across)"
+                "scan of {range:?} may include keys with a different tag; start the range with a \
+                 complete {{tag}}, or use a cross-shard call"
             ));
         }
         let [first, other] = &self.keys.borrow()[..] else { return None };
         Some(format!(
-            "key {} has another tag than {}, which the call also uses: they may live on different \
-             shards. Give both one {{tag}}, or make the call cross-shard (across)",
+            "key {} has a different tag from {}, so they may be on different shards; use the \
+             same {{tag}} for both, or use a cross-shard call",
             escape(other),
             escape(first)
         ))
@@ -248,7 +248,7 @@ impl<'a> RuleCheck<'a> {
 
 impl View for RuleCheck<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.note(key.as_bytes());
+        self.record_key(key.as_bytes());
         let record = self.model.get(key)?;
         self.reads.update(|reads| reads + usize::from(self.count(key.as_bytes(), record.as_ref())));
         Ok(record)
@@ -261,7 +261,7 @@ impl View for RuleCheck<'_> {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
         if range_tag(range).is_some() {
-            self.note(&range.start);
+            self.record_key(&range.start);
         } else {
             self.wide.get_or_init(|| range.clone());
         }
@@ -332,7 +332,9 @@ fn changes(
                 }));
             }
             WriteOp::Delete { key } => deleted.push(hex(key.as_bytes())),
-            other => return Err(format!("a function cannot write {other:?}").into()),
+            other => {
+                return Err(format!("unexpected write operation from a function: {other:?}").into());
+            }
         }
     }
     Ok((written, deleted))

@@ -8,7 +8,7 @@
 
 use aspen_client::typed;
 
-/// Accounts in cents, and transfers that neither lose nor make money.
+/// Bank accounts with atomic transfers. All amounts are in cents.
 #[derive(Clone)]
 pub struct Bank {
     component: typed::Component,
@@ -31,7 +31,7 @@ impl Bank {
         self.component.check(SIGNATURES).await
     }
 
-    /// Opens an account with so many cents. There must be no such account.
+    /// Opens an account with an initial balance. Fails if the account already exists.
     pub fn open(&self, account: &str, cents: u64) -> typed::Call<(), String> {
         let mut call = self.component.call("open");
         call.arg(account);
@@ -48,14 +48,14 @@ impl Bank {
         call
     }
 
-    /// The balance of an account in cents.
+    /// Returns an account's balance in cents.
     pub fn balance(&self, account: &str) -> typed::Call<u64, String> {
         let mut call = self.component.call("balance");
         call.arg(account);
         call
     }
 
-    /// Does nothing: what a call costs before it works.
+    /// Does nothing. Used to measure call overhead.
     pub fn touch(&self) -> typed::Call<()> {
         self.component.call("touch")
     }

@@ -8,7 +8,7 @@
 
 use aspen_client::typed;
 
-/// Gives back what it gets: a function for each kind of type that Aspen has values for.
+/// Echoes its arguments, with one function for each supported WIT type.
 #[derive(Clone)]
 pub struct Echo {
     component: typed::Component,
@@ -121,14 +121,14 @@ impl Echo {
         call
     }
 
-    /// Bytes alone take a way of their own.
+    /// Plain bytes use a fast path.
     pub fn raw(&self, bytes: &[u8]) -> typed::Call<Vec<u8>> {
         let mut call = self.component.call("raw");
         call.arg(bytes);
         call
     }
 
-    /// Gives the cents back unless there is a problem.
+    /// Returns the amount unless a problem is given.
     pub fn check_(&self, cents: Cents, problem: Option<Problem>) -> typed::Call<Cents, Problem> {
         let mut call = self.component.call("check");
         call.arg(cents);
@@ -143,7 +143,7 @@ impl Echo {
         call
     }
 
-    /// Ends in a fault.
+    /// Always faults.
     pub fn panic(&self) -> typed::Call<()> {
         self.component.call("panic")
     }
@@ -212,14 +212,14 @@ aspen_client::wit! {
     }
 }
 
-/// The rights of somebody. Written as
+/// A user's permissions. Written as
 ///
 /// ```text
 /// // a code block: to rustdoc it is Rust
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rights {
-    /// Look.
+    /// Read access.
     pub read: bool,
     pub write: bool,
     pub grant_all: bool,
@@ -233,7 +233,7 @@ aspen_client::wit! {
     }
 }
 
-/// A point of a plane.
+/// A point in a plane.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Point {
     pub x: f64,
@@ -247,7 +247,7 @@ aspen_client::wit! {
     }
 }
 
-/// A figure.
+/// A geometric shape.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Figure {
     /// Just a point.
@@ -266,7 +266,7 @@ aspen_client::wit! {
     }
 }
 
-/// Names that Rust keeps for itself.
+/// Names that are Rust keywords.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Keywords {
     pub type_: String,
@@ -298,10 +298,10 @@ aspen_client::wit! {
 /// Cents.
 pub type Cents = u64;
 
-/// Why it does not give back what it got.
+/// The reason for an error.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Problem {
-    /// It had to say no.
+    /// The request was rejected.
     Refused,
     TooMuch(Cents),
     Because(Others),

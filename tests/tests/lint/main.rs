@@ -16,6 +16,7 @@ mod headers;
 mod lengths;
 mod links;
 mod pictures;
+mod sdk_reference;
 mod weight;
 mod vocabulary;
 mod words;

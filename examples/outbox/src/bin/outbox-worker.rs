@@ -54,6 +54,8 @@ async fn deliver(
     let count = count.write(keys.delivered(), delivered.to_le_bytes());
     match consumer.commit(count).await? {
         TransactionOutcome::Committed(_) => Ok(()),
-        TransactionOutcome::Conflict { .. } => Err("somebody else counts deliveries".into()),
+        TransactionOutcome::Conflict { .. } => {
+            Err("another worker updated the delivery count".into())
+        }
     }
 }

@@ -168,7 +168,7 @@ chrono = "=0.4.46"
     std::fs::write(directory.path().join("Cargo.toml"), manifest).unwrap();
     std::fs::write(directory.path().join("src/lib.rs"), code).unwrap();
     let (code, _, errors) = aspen_in(directory.path(), &["build"]);
-    let refusal = "wasm-bindgen calls JavaScript, which a function cannot";
+    let refusal = "wasm-bindgen calls JavaScript, which is not available";
     assert!(code == 1 && errors.contains(refusal) && errors.contains("chrono > "), "{errors}");
 }
 
@@ -183,9 +183,9 @@ fn process_build_says_why_there_is_nothing_to_build() {
     std::fs::write(directory.path().join("core.wasm"), "\0asm\x01\0\0\0").unwrap();
     std::fs::write(directory.path().join("text.rs"), "fn main() {}").unwrap();
     check("nonexist", "nonexist does not exist");
-    check("empty", "empty is not a function: name a directory with a Cargo.toml");
-    check("core.wasm", "it has no world");
-    check("text.rs", "it is not a WebAssembly module");
+    check("empty", "empty is not a function project; specify a Cargo package");
+    check("core.wasm", "has no WIT world");
+    check("text.rs", "file is not a WebAssembly module");
 }
 
 /// The function's script names a component that exists already, so nothing is compiled.

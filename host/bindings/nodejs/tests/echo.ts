@@ -32,26 +32,26 @@ export type Color =
   | 'blue';
 
 /**
- * The rights of somebody. Written as
+ * A user's permissions. Written as
  *
  * ```
  * // a code block: to rustdoc it is Rust
  * ```
  */
 export type Rights = {
-  /** Look. */
+  /** Read access. */
   read?: boolean;
   write?: boolean;
   grantAll?: boolean;
 };
 
-/** A point of a plane. */
+/** A point in a plane. */
 export type Point = {
   x: number;
   y: number;
 };
 
-/** A figure. */
+/** A geometric shape. */
 export type Figure =
   /** Just a point. */
   | { tag: 'dot'; val: Point }
@@ -59,7 +59,7 @@ export type Figure =
   | { tag: 'painted'; val: [Color, Point[]] }
   | { tag: 'nothing' };
 
-/** Names that Rust keeps for itself. */
+/** Names that are Rust keywords. */
 export type Keywords = {
   type: string;
   self: boolean;
@@ -73,14 +73,14 @@ export type Choice =
 /** Cents. */
 export type Cents = bigint;
 
-/** Why it does not give back what it got. */
+/** The reason for an error. */
 export type Problem =
-  /** It had to say no. */
+  /** The request was rejected. */
   | { tag: 'refused' }
   | { tag: 'too-much'; val: Cents }
   | { tag: 'because'; val: Others };
 
-/** Gives back what it gets: a function for each kind of type that Aspen has values for. */
+/** Echoes its arguments, with one function for each supported WIT type. */
 export type Echo = {
   numbers(numbers: Numbers): Numbers;
   others(others: Others): Others;
@@ -93,10 +93,10 @@ export type Echo = {
   tuples(one: [number], two: [number, [string, boolean]]): [[number], [number, [string, boolean]]];
   results(items: ({ tag: 'ok'; val: Cents } | { tag: 'err'; val: { tag: 'ok' } | { tag: 'err' } })[], bare: { tag: 'ok' } | { tag: 'err'; val: string }, ok: { tag: 'ok'; val: number } | { tag: 'err' }): [({ tag: 'ok'; val: Cents } | { tag: 'err'; val: { tag: 'ok' } | { tag: 'err' } })[], { tag: 'ok' } | { tag: 'err'; val: string }, { tag: 'ok'; val: number } | { tag: 'err' }];
   optional(text: string | undefined, bytes: Uint8Array | undefined, call: string[]): [string | undefined, Uint8Array | undefined, string[]];
-  /** Bytes alone take a way of their own. */
+  /** Plain bytes use a fast path. */
   raw(bytes: Uint8Array): Uint8Array;
   /**
-   * Gives the cents back unless there is a problem.
+   * Returns the amount unless a problem is given.
    *
    * @throws {FunctionError} with a value of the type `Problem`
    */
@@ -107,6 +107,6 @@ export type Echo = {
    * @throws {FunctionError}
    */
   bare(good: boolean): void;
-  /** Ends in a fault. */
+  /** Always faults. */
   panic(): void;
 };

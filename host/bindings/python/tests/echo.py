@@ -38,7 +38,7 @@ Color = typing.Literal["red", "green", "blue"]
 
 
 Rights = set[typing.Literal["read", "write", "grant-all"]]
-"""The rights of somebody. Written as
+"""A user's permissions. Written as
 
 ```
 // a code block: to rustdoc it is Rust
@@ -47,14 +47,14 @@ Rights = set[typing.Literal["read", "write", "grant-all"]]
 
 
 class Point(aspen.TypedDict):
-    """A point of a plane."""
+    """A point in a plane."""
 
     x: float
     y: float
 
 
 Figure = typing.Union[tuple[typing.Literal["dot"], Point], tuple[typing.Literal["polygon"], list[Point]], tuple[typing.Literal["painted"], tuple[Color, list[Point]]], typing.Literal["nothing"]]
-"""A figure."""
+"""A geometric shape."""
 
 
 Keywords = aspen.TypedDict("Keywords", {
@@ -62,7 +62,7 @@ Keywords = aspen.TypedDict("Keywords", {
     "self": bool,
     "async": typing.Optional[Color],
 })
-"""Names that Rust keeps for itself."""
+"""Names that are Rust keywords."""
 
 
 Choice = typing.Union[tuple[typing.Literal["some"], Color], typing.Literal["none"]]
@@ -73,11 +73,11 @@ Cents = int
 
 
 Problem = typing.Union[typing.Literal["refused"], tuple[typing.Literal["too-much"], Cents], tuple[typing.Literal["because"], Others]]
-"""Why it does not give back what it got."""
+"""The reason for an error."""
 
 
 class Echo(aspen.Component):
-    """Gives back what it gets: a function for each kind of type that Aspen has values for."""
+    """Echoes its arguments, with one function for each supported WIT type."""
 
     def __init__(self, client: aspen.Client, name: str = "echo") -> None:
         super().__init__(client, name)
@@ -127,12 +127,12 @@ class Echo(aspen.Component):
         return returned
 
     def raw(self, bytes_: bytes, *, key: str | bytes, across: bool = False, query: bool = False) -> bytes:
-        """Bytes alone take a way of their own."""
+        """Plain bytes use a fast path."""
         returned: bytes = self._run("raw", (bytes_,), key, across, query)
         return returned
 
     def check(self, cents: Cents, problem: typing.Optional[Problem], *, key: str | bytes, across: bool = False, query: bool = False) -> Cents:
-        """Gives the cents back unless there is a problem.
+        """Returns the amount unless a problem is given.
 
         Raises `FunctionError` with a value of the type `Problem`.
         """
@@ -147,12 +147,12 @@ class Echo(aspen.Component):
         self._run("bare", (good,), key, across, query)
 
     def panic(self, *, key: str | bytes, across: bool = False, query: bool = False) -> None:
-        """Ends in a fault."""
+        """Always faults."""
         self._run("panic", (), key, across, query)
 
 
 class AsyncEcho(aspen.AsyncComponent):
-    """Gives back what it gets: a function for each kind of type that Aspen has values for."""
+    """Echoes its arguments, with one function for each supported WIT type."""
 
     def __init__(self, client: aspen.AsyncClient, name: str = "echo") -> None:
         super().__init__(client, name)
@@ -202,12 +202,12 @@ class AsyncEcho(aspen.AsyncComponent):
         return returned
 
     async def raw(self, bytes_: bytes, *, key: str | bytes, across: bool = False, query: bool = False) -> bytes:
-        """Bytes alone take a way of their own."""
+        """Plain bytes use a fast path."""
         returned: bytes = await self._run("raw", (bytes_,), key, across, query)
         return returned
 
     async def check(self, cents: Cents, problem: typing.Optional[Problem], *, key: str | bytes, across: bool = False, query: bool = False) -> Cents:
-        """Gives the cents back unless there is a problem.
+        """Returns the amount unless a problem is given.
 
         Raises `FunctionError` with a value of the type `Problem`.
         """
@@ -222,5 +222,5 @@ class AsyncEcho(aspen.AsyncComponent):
         await self._run("bare", (good,), key, across, query)
 
     async def panic(self, *, key: str | bytes, across: bool = False, query: bool = False) -> None:
-        """Ends in a fault."""
+        """Always faults."""
         await self._run("panic", (), key, across, query)

@@ -20,14 +20,14 @@ struct ListedCrate {
 }
 
 /// The remedy for `getrandom` 0.2, which uses a custom source only if configured to.
-const OF_GETRANDOM: &str =
+const GETRANDOM_REMEDY: &str =
     "add `getrandom = { version = \"0.2\", features = [\"custom\"] }` to the dependencies";
 
 /// The remedy for `uuid`, which has no default source of randomness in WebAssembly.
-const OF_UUID: &str = "add the feature `rng-getrandom` to the dependency `uuid`";
+const UUID_REMEDY: &str = "enable the `rng-getrandom` feature of `uuid`";
 
 /// The `uuid` features that select a source of randomness.
-const SOURCES_OF_UUID: [&str; 3] = ["js", "rng-getrandom", "rng-rand"];
+const UUID_RNG_FEATURES: [&str; 3] = ["js", "rng-getrandom", "rng-rand"];
 
 /// The crates that a function links.
 #[derive(Debug)]
@@ -64,17 +64,17 @@ impl Crates {
         for (at, it) in self.0.iter().enumerate() {
             let has = |feature: &&str| it.features.split(',').any(|has| has == *feature);
             if it.name == "uuid" {
-                let has_source = !has(&"rng") || SOURCES_OF_UUID.iter().any(has);
-                ensure!(has_source, RandomnessSnafu { way: self.way(at), remedy: OF_UUID });
+                let has_source = !has(&"rng") || UUID_RNG_FEATURES.iter().any(has);
+                ensure!(has_source, RandomnessSnafu { chain: self.chain(at), remedy: UUID_REMEDY });
             }
             if it.name != "getrandom" || it.version.starts_with("0.1.") {
                 continue;
             }
-            let is_old = it.version.starts_with("0.2.");
-            let has_source = !is_old || has(&"custom") || has(&"js");
-            let way = || self.way(at) + " 0.2";
-            ensure!(has_source, RandomnessSnafu { way: way(), remedy: OF_GETRANDOM });
-            let format = if is_old { "0.2" } else { "0.3" };
+            let is_stale = it.version.starts_with("0.2.");
+            let has_source = !is_stale || has(&"custom") || has(&"js");
+            let chain = || self.chain(at) + " 0.2";
+            ensure!(has_source, RandomnessSnafu { chain: chain(), remedy: GETRANDOM_REMEDY });
+            let format = if is_stale { "0.2" } else { "0.3" };
             if !formats.contains(&format) {
                 formats.push(format);
             }
@@ -85,21 +85,21 @@ impl Crates {
     /// Returns the dependency path to the crate that calls JavaScript:
     /// `chrono > js-sys > wasm-bindgen`.
     pub(super) fn javascript(&self) -> Option<String> {
-        self.0.iter().position(|it| it.name == "wasm-bindgen").map(|at| self.way(at))
+        self.0.iter().position(|it| it.name == "wasm-bindgen").map(|at| self.chain(at))
     }
 
     /// Returns the path from a direct dependency to the crate at index `at`.
-    fn way(&self, at: usize) -> String {
-        let mut way: Vec<&str> = vec![];
+    fn chain(&self, at: usize) -> String {
+        let mut chain: Vec<&str> = vec![];
         let mut above = usize::MAX;
         for it in self.0[..=at].iter().rev().filter(|it| it.depth > 0) {
             if it.depth < above {
-                way.push(&it.name);
+                chain.push(&it.name);
                 above = it.depth;
             }
         }
-        way.reverse();
-        way.join(" > ")
+        chain.reverse();
+        chain.join(" > ")
     }
 }
 

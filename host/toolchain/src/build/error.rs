@@ -14,14 +14,14 @@ use super::toolchain::TARGET;
 pub enum BuildError {
     /// No toolchain can build for the target.
     #[snafu(display(
-        "no toolchain for {TARGET}: run `rustup target add {TARGET}`, or on Debian \
+        "no Rust toolchain found for {TARGET}; run `rustup target add {TARGET}`, or on Debian \
          `apt-get install --no-install-recommends rustc-web rust-web-src cargo-web lld-22`"
     ))]
     NoToolchain,
     /// The path is neither a crate's directory nor a file.
     #[snafu(display(
-        "{} is not a function: name a directory with a Cargo.toml that has a [package], or one \
-         that `aspen new NAME` made", dir.display()
+        "{} is not a function project; specify a Cargo package directory or a directory created \
+         by `aspen new NAME`", dir.display()
     ))]
     NoCrate { dir: PathBuf },
     /// A program could not be started.
@@ -38,29 +38,27 @@ pub enum BuildError {
     NoLibrary { dir: PathBuf },
     /// A crate needs a source of randomness that functions do not provide.
     #[snafu(display(
-        "{way} has no source of randomness in a function: {remedy}, and the seed of the log entry \
-         is the source"
+        "{chain} has no source of randomness in a function; to use the log entry's seed, {remedy}"
     ))]
     Randomness {
         /// The path from a direct dependency to the offending crate.
-        way: String,
+        chain: String,
         remedy: &'static str,
     },
     /// A crate calls JavaScript.
     #[snafu(display(
-        "{way} calls JavaScript, which a function cannot: switch off the feature of the first \
-         crate that needs it (chrono: `default-features = false`; uuid: `rng-getrandom` in place \
-         of `js`)"
+        "{chain} calls JavaScript, which is not available in a function; disable the feature that \
+         requires it (chrono: `default-features = false`; uuid: `rng-getrandom` instead of `js`)"
     ))]
     JavaScript {
         /// The crates from a direct dependency to `wasm-bindgen`.
-        way: String,
+        chain: String,
     },
     /// A file could not be read or written.
-    #[snafu(display("cannot use {}: {source}", path.display()))]
+    #[snafu(display("cannot access {}: {source}", path.display()))]
     File { path: PathBuf, source: io::Error },
     /// The core module does not match its world.
-    #[snafu(display("{} cannot become a component: {source}", path.display()))]
+    #[snafu(display("cannot convert {} to a component: {source}", path.display()))]
     Component {
         /// The core module.
         path: PathBuf,

@@ -16,19 +16,19 @@ use wit_parser::{FunctionKind, WorldItem};
 #[derive(Debug, Snafu)]
 pub enum ModuleError {
     /// The input is not WebAssembly.
-    #[snafu(display("it is not a WebAssembly module: name one, or the directory of a crate"))]
+    #[snafu(display("file is not a WebAssembly module; specify a module or a crate directory"))]
     NotWasm,
     /// The bytes are a component.
-    #[snafu(display("it is a component already: `aspen upload` takes it as it is"))]
+    #[snafu(display("file is already a component; pass it directly to `aspen upload`"))]
     Component,
     /// The module has no world that declares its functions.
     #[snafu(display(
-        "it has no world: bindings of wit-bindgen bring one, and `wasm-tools component embed WIT \
-         MODULE -o MODULE` adds one"
+        "module has no WIT world; generate bindings with wit-bindgen, or run `wasm-tools \
+         component embed WIT MODULE -o MODULE`"
     ))]
     NoWorld,
     /// The module has an import that Aspen does not provide.
-    #[snafu(display("it imports {import}, which Aspen does not offer; {remedy}"))]
+    #[snafu(display("module imports {import}, which Aspen does not provide; {remedy}"))]
     ForeignImport {
         /// The module and the name of the import.
         import: String,
@@ -36,20 +36,16 @@ pub enum ModuleError {
     },
     /// The world exports an interface.
     #[snafu(display(
-        "its world exports the interface {interface}: export functions from the world itself"
+        "the world exports interface {interface}; export functions directly from the world"
     ))]
     Interface { interface: String },
     /// A function of the world is asynchronous.
-    #[snafu(display(
-        "function {function:?} cannot be called: it is asynchronous: leave out `async`, for a call \
-         waits for nothing"
-    ))]
+    #[snafu(display("function {function:?} cannot be called: it is asynchronous: remove `async`"))]
     Asynchronous { function: String },
     /// An export is called in place of a function of the compiler's own library.
     #[snafu(display(
-        "function {function:?} has the name of a function that compiled code calls by itself, and \
-         takes its place: rename {function:?}, or its symbol (wit-bindgen for Rust: export_prefix: \
-         \"cm32p2||\")"
+        "function {function:?} would override a runtime library function of the same name; \
+         rename the function or its symbol (wit-bindgen for Rust: export_prefix: \"cm32p2||\")"
     ))]
     Replaces { function: String },
     /// The encoder's error with its causes, since the outermost message does not say what is
@@ -114,7 +110,7 @@ const JAVASCRIPT: &str = "__wbindgen";
 
 impl ModuleError {
     /// Returns true if the module calls JavaScript.
-    pub(super) fn is_of_javascript(&self) -> bool {
+    pub(super) fn requires_javascript(&self) -> bool {
         matches!(self, ModuleError::ForeignImport { import, .. } if import.starts_with(JAVASCRIPT))
     }
 }
@@ -182,7 +178,7 @@ impl<'a> Facts<'a> {
                 Payload::ExportSection(exports) => {
                     for export in exports {
                         let export = export?;
-                        if export.kind == ExternalKind::Func && is_of_library(export.name) {
+                        if export.kind == ExternalKind::Func && is_library_symbol(export.name) {
                             facts.library.push((export.index, export.name));
                         }
                     }
@@ -206,15 +202,13 @@ impl<'a> Facts<'a> {
     fn check(&self) -> Result<(), ModuleError> {
         for (module, name) in &self.imports {
             let remedy = match *module {
-                "env" => {
-                    "nothing that was linked has it (AssemblyScript: compile with --use abort=)"
-                }
+                "env" => "the symbol is undefined (AssemblyScript: compile with --use abort=)",
                 wasi if wasi.starts_with("wasi_") => {
-                    "a function has no files, output or clock: leave out the parts of the C \
-                     library that need them, such as printf, and log with aspen:function/context"
+                    "functions cannot access files, standard output or the system clock; remove \
+                     C library calls such as printf, and log with aspen:function/context"
                 }
                 other if other.starts_with(JAVASCRIPT) => {
-                    "switch off the features of its crates that call JavaScript"
+                    "disable the crate features that call JavaScript"
                 }
                 _ => continue,
             };
@@ -240,7 +234,7 @@ fn mismatched(section: KnownCustom<'_>) -> Vec<&str> {
     names.filter_map(|naming| naming.name.strip_prefix("signature_mismatch:")).collect()
 }
 
-fn is_of_library(name: &str) -> bool {
+fn is_library_symbol(name: &str) -> bool {
     let of_f32 = name.strip_suffix('f').is_some_and(|double| LIBRARY.contains(&double));
     of_f32 || LIBRARY.contains(&name)
 }
@@ -290,13 +284,16 @@ mod tests {
         run(&wasi, &["wasi_snapshot_preview1::fd_write", "printf"]);
         run(&import(r#""env" "abort""#), &["env::abort", "--use abort="]);
         check(&module("", "export run: func();"), &["run"]);
-        check(&module("", "export i;"), &["a:b/i", "from the world itself"]);
+        check(&module("", "export i;"), &["a:b/i", "directly from the world"]);
         check(
             &module("", "export run: async func();"),
             &["\"run\" cannot be called: it is asynchronous"],
         );
-        check(&wat::parse_str("(module)").unwrap(), &["it has no world", "component embed"]);
-        check(&wat::parse_str("(component)").unwrap(), &["a component already"]);
+        check(
+            &wat::parse_str("(module)").unwrap(),
+            &["module has no WIT world", "component embed"],
+        );
+        check(&wat::parse_str("(component)").unwrap(), &["already a component"]);
         check(b"#!/bin/sh", &["not a WebAssembly module"]);
         check(b"\0asm\x01\0\0\0garbage", &[]);
     }
@@ -309,7 +306,7 @@ mod tests {
         };
         let called = "(func (drop (call $f)))";
         let error = export("fmod", called).unwrap_err().to_string();
-        assert!(error.starts_with("function \"fmod\" has the name of a function"), "{error}");
+        assert!(error.starts_with("function \"fmod\" would override"), "{error}");
         assert!(export("fmod", "(func $signature_mismatch:fmod unreachable)").is_err());
         assert!(export("fmodf", called).is_err());
         assert!(export("fmod", "").is_ok(), "bindings for C give the symbol another name");

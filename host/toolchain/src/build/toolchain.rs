@@ -262,9 +262,8 @@ mod tests {
             assert_eq!(module_of(message, Path::new("/w/bank")), want.map(PathBuf::from));
         };
         let artifact = |manifest: &str, file: &str| {
-            format!(
-                r#"{{"reason":"compiler-artifact","manifest_path":"{manifest}","filenames":["{file}"]}}"#
-            )
+            let paths = format!(r#""manifest_path":"{manifest}","filenames":["{file}"]"#);
+            format!(r#"{{"reason":"compiler-artifact",{paths}}}"#)
         };
         check(&artifact("/w/bank/Cargo.toml", "/t/bank.wasm"), Some("/t/bank.wasm"));
         check(&artifact("/w/sdk/Cargo.toml", "/t/sdk.wasm"), None);

@@ -23,18 +23,18 @@ pub enum ClientGenError {
         message: String,
     },
     /// A world was specified for a component, which has only one.
-    #[snafu(display("--world is for WIT: {} is a component, which has one world", path.display()))]
+    #[snafu(display("--world applies only to WIT sources, but {} is a component", path.display()))]
     WorldOfComponent { path: PathBuf },
     /// The world exports an interface.
     #[snafu(display(
-        "the world exports interface {interface}: export functions from the world itself"
+        "the world exports interface {interface}; export functions directly from the world"
     ))]
     InterfaceExport {
         /// Its name.
         interface: String,
     },
     /// The world exports no function.
-    #[snafu(display("world {world} exports no function"))]
+    #[snafu(display("world {world} exports no functions"))]
     NoFunction { world: String },
     /// A function uses a type that Aspen does not support.
     #[snafu(display("function {function:?} cannot be called: {why}"))]
@@ -51,7 +51,7 @@ pub enum ClientGenError {
     },
     /// The alias is invalid or has no letters from which to form a Rust name.
     #[snafu(display(
-        "{name:?} cannot name a client: give it a name of a-z, 0-9 and '-' with --name"
+        "invalid client name {name:?}; use --name with a name consisting of a-z, 0-9 and '-'"
     ))]
     BadName { name: String },
 }

@@ -132,7 +132,7 @@ impl Module {
         let rust = camel(wit);
         let second = format!("type {wit}");
         if let Some(first) = self.taken.insert(rust.clone(), second.clone()) {
-            let remedy = ": give the client another name with --name, or rename a type";
+            let remedy = "; choose a different client name with --name, or rename the type";
             return SameNameSnafu { first, second, rust, remedy }.fail();
         }
         let size = match &definition {
@@ -261,9 +261,9 @@ impl Part {
 /// `Debug` cover at most 12 elements.
 pub(super) fn tuple_problem(parts: usize) -> &'static str {
     match parts {
-        0 => "it uses a tuple without parts",
+        0 => "it uses an empty tuple",
         1..=12 => "",
-        _ => "it uses a tuple of more than 12 parts: make it a record",
+        _ => "it uses a tuple with more than 12 elements; use a record instead",
     }
 }
 

@@ -53,10 +53,11 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn line(&mut self, indent: usize, text: &str) {
-        match text.is_empty() {
-            true => self.text.push('\n'),
+        if text.is_empty() {
+            self.text.push('\n');
+        } else {
             // Writing to a string cannot fail.
-            false => drop(writeln!(self.text, "{:indent$}{text}", "")),
+            let _ = writeln!(self.text, "{:indent$}{text}", "");
         }
     }
 
@@ -70,9 +71,10 @@ impl Writer<'_> {
         let end = if docs.contains('\n') { "\n" } else { "" };
         let docs = format!("\"\"\"{docs}{end}");
         docs.lines().for_each(|line| self.line(indent, line.trim_end()));
-        match end.is_empty() {
-            true => self.text.insert_str(self.text.len() - 1, "\"\"\""),
-            false => self.line(indent, "\"\"\""),
+        if end.is_empty() {
+            self.text.insert_str(self.text.len() - 1, "\"\"\"")
+        } else {
+            self.line(indent, "\"\"\"")
         }
     }
 

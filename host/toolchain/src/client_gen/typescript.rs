@@ -1,6 +1,6 @@
 //! Generates TypeScript types for `client.component` in the Node.js package.
 //!
-//! Names match `host/bindings/nodejs/lib/values.js`: `from-balance` becomes `fromBalance`. Guarantees
+//! Names match `host/bindings/nodejs/lib/values.js`: `from-balance` is `fromBalance`. Guarantees
 //! that the module contains only types and no runtime code.
 
 use std::collections::BTreeSet;
@@ -232,9 +232,10 @@ fn camel(wit: &str) -> String {
 /// Returns the field names, falling back to the WIT names if two would collide.
 fn fields(parts: &[Part]) -> Vec<String> {
     let names: Vec<String> = parts.iter().map(|part| camel(&part.wit)).collect();
-    match names.iter().collect::<BTreeSet<_>>().len() == names.len() {
-        true => names,
-        false => parts.iter().map(|part| format!("'{}'", part.wit)).collect(),
+    if names.iter().collect::<BTreeSet<_>>().len() == names.len() {
+        names
+    } else {
+        parts.iter().map(|part| format!("'{}'", part.wit)).collect()
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) fn from_wit(
         Ok(world) => &resolve.worlds[world],
         Err(error) => {
             let is_choice = wanted.is_none() && resolve.packages[package].worlds.len() > 1;
-            let remedy = if is_choice { "\nname one with --world" } else { "" };
+            let remedy = if is_choice { "\nselect a world with --world" } else { "" };
             return WitSnafu { message: format!("{error}{remedy}") }.fail();
         }
     };
@@ -57,7 +57,7 @@ pub(super) fn from_component(
     let (resolve, world) = match decode(bytes) {
         Ok(DecodedWasm::Component(resolve, world)) => (resolve, world),
         Ok(DecodedWasm::WitPackage(..)) => {
-            return WitSnafu { message: "this is WIT in binary form, not a component" }.fail();
+            return WitSnafu { message: "file is a binary WIT package, not a component" }.fail();
         }
         Err(error) => return WitSnafu { message: format!("{error:#}") }.fail(),
     };
@@ -235,7 +235,7 @@ impl Reader<'_> {
 
     fn named(&mut self, def: &TypeDef, definition: Definition) -> Result<Shape, ClientGenError> {
         let function = &self.function;
-        let why = "it uses a record, variant, enum or flags type that has no name";
+        let why = "it uses an anonymous record, variant, enum or flags type";
         let name = def.name.as_ref().context(UnsupportedSnafu { function, why })?;
         if let Definition::Record(parts)
         | Definition::Variant(parts)
@@ -243,7 +243,7 @@ impl Reader<'_> {
         | Definition::Flags(parts) = &definition
             && parts.is_empty()
         {
-            return self.unsupported("it uses a type without parts");
+            return self.unsupported("it uses an empty type");
         }
         self.module.add(name, docs(&def.docs), definition)
     }

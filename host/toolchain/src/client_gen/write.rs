@@ -39,10 +39,7 @@ impl Writer<'_> {
 
     fn lines(&mut self, indent: usize, lines: &[&str]) {
         for line in lines {
-            match line.is_empty() {
-                true => self.text.push('\n'),
-                false => self.line(indent, line),
-            }
+            if line.is_empty() { self.text.push('\n') } else { self.line(indent, line) }
         }
     }
 
@@ -272,9 +269,10 @@ impl Writer<'_> {
                 (_, true) => line.into(),
             };
             is_code ^= is_fence;
-            match line.is_empty() {
-                true => self.line(indent, "///"),
-                false => self.line(indent, &format!("/// {line}")),
+            if line.is_empty() {
+                self.line(indent, "///")
+            } else {
+                self.line(indent, &format!("/// {line}"))
             }
         }
     }

@@ -17,8 +17,7 @@ const SDK: &[(&str, &str)] = &[
     ("testing.py", include_str!("../../../../guest-sdk/python/aspen_guest/testing.py")),
 ];
 
-const REQUIREMENTS: &str =
-    "# Pure-Python packages that the function imports. `aspen build` installs and packs them.\n";
+const REQUIREMENTS: &str = "# Pure-Python dependencies. `aspen build` installs and bundles them.\n";
 
 /// Points type checkers to the bindings and the packages.
 const PROJECT: &str = r#"[tool.mypy]
@@ -29,7 +28,7 @@ python_executable = ".venv/bin/python"
 extraPaths = ["build/bindings", "build/lib/site-packages"]
 "#;
 
-const CODE: &str = r#""""A counter for each name. Test it with `aspen test`, upload it, call `add`."""
+const CODE: &str = r#""""Named counters. Run the tests with `aspen test`."""
 
 import wit_world
 from aspen_guest import Err, store

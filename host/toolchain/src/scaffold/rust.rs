@@ -8,7 +8,10 @@ use super::template::Template;
 /// Lists files of this repository with their paths, which they keep inside `aspen/`.
 macro_rules! files {
     ($($path:literal,)*) => {
-        &[("guest-sdk/Cargo.toml", SDK_MANIFEST), $(($path, include_str!(concat!("../../../../", $path)))),*]
+        &[
+            ("guest-sdk/Cargo.toml", SDK_MANIFEST),
+            $(($path, include_str!(concat!("../../../../", $path)))),*
+        ]
     };
 }
 
@@ -75,16 +78,16 @@ serde = { version = "1", features = ["derive"] }
 exclude = ["aspen"]
 "#;
 
-const WIT: &str = r#"/// A counter: start from here.
+const WIT: &str = r#"/// A starter function that maintains named counters.
 package example:NAME;
 
 world NAME {
-    /// Adds to the counter of this name and gives its new value.
+    /// Adds `amount` to the named counter and returns the new value.
     export add: func(name: string, amount: u64) -> result<u64, string>;
 }
 "#;
 
-const CODE: &str = r#"//! A counter per name. Test with `aspen test`, build with `aspen build`, upload the result, call `add`.
+const CODE: &str = r#"//! Named counters. Run the tests with `aspen test`.
 
 use aspen_guest::store;
 

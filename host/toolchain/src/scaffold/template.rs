@@ -1,14 +1,14 @@
 //! The files of a new function, whatever its language.
 
 /// The WIT for a new function in a language whose tools require explicit imports.
-pub(super) const WIT_WITH_IMPORTS: &str = "/// A counter: start from here.
+pub(super) const WIT_WITH_IMPORTS: &str = "/// A starter function that maintains named counters.
 package example:NAME;
 
 world NAME {
     import aspen:function/store@0.1.0;
     import aspen:function/context@0.1.0;
 
-    /// Adds to the counter of this name and gives its new value.
+    /// Adds `amount` to the named counter and returns the new value.
     export add: func(name: string, amount: u64) -> result<u64, string>;
 }
 ";
@@ -21,6 +21,6 @@ pub(super) struct Template {
     pub sdk_directory: &'static str,
     /// The files of the SDK, by their path in its directory.
     pub sdk: &'static [(&'static str, &'static str)],
-    /// The file that `aspen build` makes.
+    /// The output file of `aspen build`.
     pub component: String,
 }

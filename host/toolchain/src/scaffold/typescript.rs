@@ -23,7 +23,7 @@ const SDK: &[(&str, &str)] = &[
     ("wit.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/wit.ts")),
 ];
 
-/// The versions are those of [`LOCK`].
+/// The versions must match [`LOCK`].
 const PACKAGE: &str = r#"{
   "name": "NAME",
   "private": true,
@@ -63,7 +63,7 @@ const COMPILER: &str = r#"{
 }
 "#;
 
-const CODE: &str = r#"// A counter for each name. Build with `aspen build`, upload the result, call `add`.
+const CODE: &str = r#"// Named counters. Run the tests with `aspen test`.
 import { store } from './aspen-guest/index.ts';
 
 export function add(name: string, amount: bigint): bigint {

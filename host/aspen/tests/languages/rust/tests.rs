@@ -67,17 +67,17 @@ fn second_tag_faults_unless_the_call_is_cross_shard() {
     let touch = |shard: &mut Harness, prefix: &str| {
         shard.try_invoke(Probes::touch, ("{a}new".into(), prefix.into()))
     };
-    assert_faults(touch(&mut shard, "{b}/"), "another tag");
+    assert_faults(touch(&mut shard, "{b}/"), "different tag");
     assert!(touch(&mut shard, "untagged").is_err());
     assert_eq!(shard.get("{a}new"), None);
     assert_eq!(touch(&mut shard, "{a}/"), Ok(()));
     assert_eq!((shard.get("{a}/old"), shard.get("{a}new")), (None, Some("touched".into())));
-    assert_eq!(touch(&mut shard.across(), "{b}/"), Ok(()));
+    assert_eq!(touch(&mut shard.cross_shard(), "{b}/"), Ok(()));
 }
 
 #[test]
 fn cross_shard_call_has_the_limit_of_a_transaction() {
-    let mut shard = Harness::new().across();
+    let mut shard = Harness::new().cross_shard();
     shard.invoke(Probes::rewrite, (512,));
     let fault = format!("{:?}", shard.try_invoke(Probes::rewrite, (513,)));
     assert!(fault.contains("513 reads"), "{fault}");
