@@ -94,12 +94,6 @@ impl Memtables {
         self.oldest_first.drain(..count);
     }
 
-    /// Frees the memtables that no reader shares, and calls `throttle` after each record.
-    pub fn free(self, throttle: impl Fn()) {
-        let unshared = self.oldest_first.into_iter().filter_map(Arc::into_inner);
-        unshared.flat_map(|memtable| memtable.records).for_each(|_| throttle());
-    }
-
     /// Returns the number of memtables.
     pub fn count(&self) -> usize {
         self.oldest_first.len()

@@ -81,10 +81,11 @@ impl ReplicaOpener {
             identity: self.identity.store(),
             purged: log.purged(),
         };
-        let functions = self.functions.clone();
+        let (functions, throttle) = (self.functions.clone(), self.log.throttle());
         let permit = self.at_once.acquire().await.expect("it is never closed");
         // Opening may copy a whole snapshot.
-        let opened = Runtime::spawn_blocking(move || StateMachine::open(state, functions)).await;
+        let opened =
+            Runtime::spawn_blocking(move || StateMachine::open(state, functions, throttle)).await;
         drop(permit);
         let (mut machine, reader) =
             opened.boxed().context(RaftSnafu { what: "opening the state panicked" })??;

@@ -19,8 +19,6 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher};
 use crate::error::chain;
-use crate::files::{Boost, boost_for, note_backlog};
-use crate::limits::{BACKLOG_BOOST, BOOST_PART};
 use crate::recovery;
 use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
 use crate::sync::{CompletionSender, lock};
@@ -89,9 +87,11 @@ impl ApplyWorker {
                     entries.iter().map(|it| crate::types::weight(&it.0)).sum(),
                 )
                 .await;
-                let before = self.state.unwritten_bytes();
                 let applied = self.guarded(|worker| worker.apply(entries, replies));
-                self.boost_if_behind(before);
+                // A full memtable stalls apply, so give the flusher time to finish before that.
+                if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2 {
+                    self.flusher.boost();
+                }
                 (applied, done)
             }
             ApplyRequest::Install { snapshot, done } => {
@@ -201,22 +201,6 @@ impl ApplyWorker {
         }
     }
 
-    /// Boosts background file work if the next memtable, previously `before` bytes, might fill up
-    /// before that work finishes.
-    fn boost_if_behind(&self, before: usize) {
-        let (unwritten, part) =
-            (self.state.unwritten_bytes(), self.memtable_bytes_max / BOOST_PART);
-        if !self.flusher.is_running() || unwritten < part {
-            return;
-        }
-        // A full memtable stalls apply until a flush and aborts any copy in progress.
-        if self.copying.is_some() || unwritten >= self.memtable_bytes_max - part {
-            boost_for(BACKLOG_BOOST);
-        } else {
-            note_backlog(unwritten.saturating_sub(before));
-        }
-    }
-
     fn is_full(&self) -> bool {
         self.state.unwritten_bytes() >= self.memtable_bytes_max
     }
@@ -228,7 +212,7 @@ impl ApplyWorker {
 
     /// Waits for the current flush to finish, preempting other work on the file.
     async fn flush_ends(&mut self) {
-        let _boost = Boost::begin();
+        self.flusher.boost();
         self.flusher.interrupt();
         let flushed = self.flusher.finished().await;
         self.flushed(flushed);

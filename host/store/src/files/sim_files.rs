@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use super::names::with_suffix;
+use super::with_suffix;
 
 /// The source and shadow directories.
 static DIRECTORIES: Mutex<Option<(PathBuf, PathBuf)>> = Mutex::new(None);

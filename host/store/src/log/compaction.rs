@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 use super::copier::{Changes, Copier, CopyTask, Pass, copy_bounds, copy_entries};
 use super::directory::LogDirectory;
 use super::request::LogRequest;
-use super::tail::{ShardTail, ShardTails, cost};
+use super::tail::{ShardTail, ShardTails};
 use crate::error::{StoreError, chain};
-use crate::files::{DoomedFile, note_backlog};
 use crate::limits::{LOG_COPY_PASSES_MAX, LOG_COPY_REST_MAX, LOG_WASTE_BYTES_MAX};
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 
 /// The log database, shared by the handles and the writer. `None` once the log is closed.
 pub type OpenDatabase = Arc<Mutex<Option<Arc<Database>>>>;
@@ -47,8 +47,7 @@ pub struct Compaction {
     pub writer: mpsc::WeakSender<LogRequest>,
     pub copier: Option<Copier>,
     pub copying: Option<Copying>,
-    /// The file that a copy has just replaced.
-    pub replaced: Option<DoomedFile>,
+    pub throttle: IoThrottle,
 }
 
 /// A copy in progress.
@@ -87,7 +86,6 @@ impl Compaction {
                 *first = from.min(*first);
             }
             match request {
-                LogRequest::Append { entries, .. } => note_backlog(entries.iter().map(cost).sum()),
                 LogRequest::Purge { tail, upto } => {
                     let last = purges.entry(tail.shard).or_default();
                     *last = upto.index.max(*last);
@@ -128,7 +126,6 @@ impl Compaction {
             Err(error) => Err(error),
         };
         let Some(copy) = self.give_up_on(finished).flatten() else { return Ok(None) };
-        self.replaced = self.directory.hold();
         self.directory.publish_copy()?;
         Ok(self.copying.take().map(|copying| (copy, copying.purges)))
     }
@@ -136,7 +133,7 @@ impl Compaction {
     /// Closes a file that was replaced.
     pub fn close(&mut self, old: Arc<Database>) {
         if let Some(copier) = &self.copier {
-            copier.send(CopyTask::Close(old, self.replaced.take()));
+            copier.send(CopyTask::Close(old));
         }
     }
 
@@ -147,7 +144,11 @@ impl Compaction {
         let changes = std::mem::take(&mut copying.changes);
         copying.passes += 1;
         if self.copier.is_none() {
-            self.copier = Some(Copier::start(self.directory.clone(), self.writer.clone())?);
+            self.copier = Some(Copier::start(
+                self.directory.clone(),
+                self.writer.clone(),
+                self.throttle.clone(),
+            )?);
         }
         if let Some(copier) = &self.copier {
             copier.send(CopyTask::Copy { view, changes, copy });
@@ -197,7 +198,7 @@ mod tests {
             bounds: CopyBounds::default(),
             writer: mpsc::channel(1).0.downgrade(),
             copier: None,
-            replaced: None,
+            throttle: IoThrottle::new(),
             copying: Some(Copying { changes: Changes::new(), purges: Purges::new(), passes: 0 }),
         };
         let tail = ShardTail::new(SHARD, Tail::stored(None, None, None, None, None));

@@ -14,7 +14,7 @@ use redb::{Builder, Database, DatabaseError};
 
 use super::journal::JournalFile;
 use crate::error::{StoreError, chain};
-use crate::files::{self, DoomedFile};
+use crate::files;
 
 /// The files of one log.
 pub trait LogDirectory: Send + Sync + 'static {
@@ -29,11 +29,6 @@ pub trait LogDirectory: Send + Sync + 'static {
 
     /// Creates an empty copy, replacing any previous one.
     fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
-
-    /// Holds the log file open before a copy replaces it.
-    fn hold(&self) -> Option<DoomedFile> {
-        None
-    }
 
     /// Renames the copy over the log. After an error, the next startup may find either file.
     fn publish_copy(&self) -> Result<(), StoreError>;
@@ -102,10 +97,6 @@ impl LogDirectory for LogFile {
         std::fs::set_permissions(self.copy(), std::fs::metadata(&self.0)?.permissions())?;
         files::sync(&self.copy()).map_err(as_io)?;
         Ok(copy)
-    }
-
-    fn hold(&self) -> Option<DoomedFile> {
-        Some(DoomedFile::hold(&self.0))
     }
 
     fn publish_copy(&self) -> Result<(), StoreError> {

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
@@ -23,6 +24,7 @@ use aspen_core::codec::encode;
 use aspen_core::function::Histogram;
 use aspen_core::ids::ShardId;
 use bytes::Bytes;
+use futures::FutureExt;
 use redb::Database;
 use tokio::sync::mpsc;
 
@@ -34,9 +36,12 @@ use super::rows::EntryRows;
 use super::tables::{BOUNDS, COMMITTED, IDENTITY, META, PROMISED, PURGED, VOTE};
 use super::tail::{ShardTail, ShardTails, cost};
 use crate::error::{Identity, StoreError, chain};
-use crate::limits::{JOURNAL_RECORD_BYTES_MAX, LOG_COMMITTED_INTERVAL, LOG_REQUESTS_MAX};
-use crate::runtime::block_until;
+use crate::limits::{
+    JOURNAL_RECORD_BYTES_MAX, LOG_COMMITTED_INTERVAL, LOG_REQUESTS_MAX, THROTTLE_TICK,
+};
+use crate::runtime::worker_timeout;
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 use crate::types::LogId;
 
 /// The reason the log has failed, if it has.
@@ -58,6 +63,7 @@ pub struct LogWriter {
     /// Write latencies in microseconds.
     pub commits: Arc<Mutex<Histogram>>,
     pub purging: Purging,
+    pub throttle: IoThrottle,
     /// Writes since the commit indexes were last saved.
     pub since_committed: u32,
     /// True if entries were deleted since the file size was last checked.
@@ -85,6 +91,7 @@ impl LogWriter {
             #[cfg(madsim)]
             crate::runtime::sim_cost::log(requests.iter().map(LogRequest::entries).sum()).await;
             tracing::trace!(target: "aspen::timeline", "log write begins");
+            self.throttle.credit(requests.iter().map(appended_bytes).sum());
             let copied = take_copied(&mut requests);
             let result = self.guarded(|this| this.write_counted(&mut requests, !open));
             if result.is_ok() {
@@ -102,7 +109,8 @@ impl LogWriter {
                 }
             }
             self.has_deleted |= !self.purging.is_empty();
-            if result.is_ok() && open && self.guarded(|this| this.purging.step(&this.db)).is_ok() {
+            let purge = |this: &mut Self| this.purging.step(&this.db, &this.throttle);
+            if result.is_ok() && open && self.guarded(purge).is_ok() {
                 self.compact_file(copied);
             } else if let (Some(copied), Some(compaction)) = (copied, &mut self.compaction) {
                 drop(copied);
@@ -125,11 +133,16 @@ impl LogWriter {
     /// Receives all pending requests, waiting for one if idle. Returns false if the queue is
     /// closed.
     async fn receive(&mut self, requests: &mut Vec<LogRequest>) -> bool {
-        let receive = self.requests.recv_many(requests, LOG_REQUESTS_MAX);
+        let mut receive = pin!(self.requests.recv_many(requests, LOG_REQUESTS_MAX));
         if self.purging.is_empty() {
             return receive.await > 0;
         }
-        block_until(self.purging.rest_end(), receive).is_none_or(|received| received > 0)
+        while self.purging.is_paused(&self.throttle) {
+            if let Some(received) = worker_timeout(THROTTLE_TICK, receive.as_mut()).await {
+                return received > 0;
+            }
+        }
+        receive.now_or_never().is_none_or(|received| received > 0)
     }
 
     /// Switches to a finished copy, or starts a new one if the file has grown too large.
@@ -411,4 +424,11 @@ fn take_copied(requests: &mut Vec<LogRequest>) -> Option<Result<Database, redb::
 
 fn closes(request: &LogRequest) -> bool {
     matches!(request, LogRequest::Close { .. })
+}
+
+fn appended_bytes(request: &LogRequest) -> u64 {
+    match request {
+        LogRequest::Append { entries, .. } => entries.iter().map(cost).sum::<usize>() as u64,
+        _ => 0,
+    }
 }

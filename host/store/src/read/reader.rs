@@ -19,7 +19,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::buffer::{BufferedState, Status};
 use crate::error::{StoreError, chain};
-use crate::files::{Boost, boost_for};
 use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyRequest, CallObserver, Shared};
@@ -139,7 +138,7 @@ impl StateReader {
     /// Like [`Self::want_snapshot`], but for a waiting caller: disables throttling for `time`.
     pub fn need_snapshot(&self, time: Duration) {
         self.want_snapshot();
-        boost_for(time);
+        self.shared.throttle.boost_for(time);
     }
 
     /// Makes future snapshots wait until their last entry is confirmed ([`Self::confirm`]).
@@ -246,7 +245,7 @@ impl StateReader {
     /// be reopened. The caller must first drop or shut down the [`crate::Raft`].
     pub async fn closed(&self) {
         // A snapshot may be in progress.
-        let _boost = Boost::begin();
+        let _boost = self.shared.throttle.boost();
         self.worker.closed().await;
         self.shared.close_idle();
     }

@@ -10,7 +10,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::files::note_backlog;
 use crate::limits::SMALL_STATE_BYTES;
 
 /// Tracks when a shard's next snapshot is due.
@@ -20,16 +19,11 @@ pub struct SnapshotDue {
     /// counted.
     log_bytes: AtomicU64,
     wanted: AtomicBool,
-    is_copying: AtomicBool,
 }
 
 impl SnapshotDue {
-    /// Adds the size of newly applied entries. During a snapshot copy they count as backlog,
-    /// because they grow the log.
+    /// Adds the size of newly applied entries.
     pub fn applied(&self, bytes: u64) {
-        if self.is_copying.load(Ordering::Relaxed) {
-            note_backlog(bytes as usize);
-        }
         self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -48,11 +42,6 @@ impl SnapshotDue {
     /// Returns the log bytes covered by a snapshot that starts now, to pass to [`Self::made`].
     pub fn begun(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Records whether a snapshot copy is in progress.
-    pub fn set_copying(&self, is_copying: bool) {
-        self.is_copying.store(is_copying, Ordering::Relaxed);
     }
 
     /// Records completion of the snapshot that covers `begun` log bytes. A caller that requested a

@@ -17,6 +17,7 @@ use snafu::{ResultExt, ensure};
 use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError};
 use crate::files;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, UNSYNCED_BYTES_MAX};
+use crate::throttle::IoThrottle;
 use crate::types::TypeConfig;
 
 /// A snapshot's metadata and file.
@@ -44,17 +45,15 @@ impl SnapshotFile {
         Ok(Self { path: path.to_path_buf(), bytes, checksum, file: Arc::new(file) })
     }
 
-    /// Opens and syncs the newly created file at `path`, and computes its checksum.
-    pub(crate) fn seal(path: &Path) -> Result<Self, StoreError> {
+    /// Opens the newly synced file at `path` and computes its checksum.
+    pub(crate) fn seal(path: &Path, throttle: &IoThrottle) -> Result<Self, StoreError> {
         let what = "reading snapshot";
         let file = File::open(path).context(FileSnafu { what, path })?;
-        files::sync(path)?;
         let bytes = file.metadata().context(FileSnafu { what, path })?.len();
         let path = path.to_path_buf();
         let mut sealed = Self { path, bytes, checksum: [0; 32], file: Arc::new(file) };
-        let _throttled = files::ThrottledWork::begin();
-        sealed.checksum = sealed.each_chunk(|_| {
-            files::throttle();
+        sealed.checksum = sealed.each_chunk(|chunk| {
+            throttle.acquire(chunk.len() as u64);
             Ok(())
         })?;
         Ok(sealed)

@@ -16,9 +16,14 @@ use rusqlite::{Connection, OptionalExtension, Row};
 use super::checksum::{compare, corrupt, sum};
 use crate::limits::{CHANGE_ROW_BYTES, FORGOTTEN_CHANGE_ROWS_MAX};
 use crate::memtable::ChangeBatch;
+use crate::throttle::IoThrottle;
 
 /// Adds change sets, which follow those in the file.
-pub fn append(db: &Connection, batches: &[Arc<ChangeBatch>]) -> Result<(), rusqlite::Error> {
+pub fn append(
+    db: &Connection,
+    batches: &[Arc<ChangeBatch>],
+    throttle: &IoThrottle,
+) -> Result<(), rusqlite::Error> {
     if batches.is_empty() {
         return Ok(());
     }
@@ -31,6 +36,7 @@ pub fn append(db: &Connection, batches: &[Arc<ChangeBatch>]) -> Result<(), rusql
         latest = latest.max(batch.latest);
         row.push(&**batch);
         if bytes >= CHANGE_ROW_BYTES {
+            throttle.acquire(bytes as u64);
             write(db, &row, latest)?;
             (row, bytes) = (vec![], 0);
         }

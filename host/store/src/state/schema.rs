@@ -133,7 +133,6 @@ pub fn close(db: Connection) -> Result<(), StateFileError> {
 }
 
 fn connect(path: &Path, flags: OpenFlags) -> Result<Connection, StateFileError> {
-    super::throttled_io::install();
     // SQLite interprets a path that begins with `file:` as a URI.
     let path = Path::new(".").join(path);
     let db = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;

@@ -19,6 +19,7 @@ use crate::replica::Shared;
 use crate::snapshot::Snapshots;
 use crate::state::{self, Flush, SqliteState, StateFile, schema_tests};
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -96,7 +97,8 @@ fn open() -> Parts {
     let live = Arc::new(Mutex::new(LiveState::new(path, &file, None)));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
-    let shared = Arc::new(Shared::new(dir.path().to_path_buf(), owner, snapshots, live));
+    let shared =
+        Arc::new(Shared::new(dir.path().to_path_buf(), owner, snapshots, live, IoThrottle::new()));
     let (worker, requests) = (mpsc::channel(1).0, mpsc::channel(1).0.downgrade());
     let reader = StateReader { shared, worker, requests };
     Parts { state, file, reader, _dir: dir }
@@ -176,7 +178,7 @@ proptest! {
                 }
                 Step::Read => readers.push((lock(&reader.shared.live).memtables(), committed.clone())),
                 Step::BeginFlush if flush.is_none() && is_between => flush = Some(state.flush()),
-                Step::Write => flush.iter().for_each(|flush| file.write(flush).unwrap()),
+                Step::Write => flush.iter().for_each(|flush| file.write(flush, &IoThrottle::unlimited()).unwrap()),
                 Step::EndFlush if flush.as_ref().is_some_and(|flush| {
                     flush.progress.applied == file.applied()
                 }) => {

@@ -20,6 +20,7 @@ use crate::recovery::recover;
 use crate::replica::{ApplyRequest, Shared};
 use crate::snapshot::Snapshots;
 use crate::state::schema_tests::OWNER;
+use crate::throttle::IoThrottle;
 use crate::types::RaftEntry;
 
 fn puts(range: std::ops::RangeInclusive<u64>) -> Vec<RaftEntry> {
@@ -137,8 +138,10 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     let mut file = opened.state;
     let live = Arc::new(Mutex::new(LiveState::new(opened.file, &file, None)));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
-    let (flusher, mut flushes) = Flusher::unattended(file);
-    let shared = Arc::new(Shared::new(dir.path().to_path_buf(), OWNER, snapshots, live));
+    let throttle = IoThrottle::new();
+    let (flusher, mut flushes) = Flusher::unattended(file, throttle.clone());
+    let shared =
+        Arc::new(Shared::new(dir.path().to_path_buf(), OWNER, snapshots, live, throttle.clone()));
     let (sender, requests) = mpsc::channel(4);
     let worker = ApplyWorker {
         shared: shared.clone(),
@@ -171,6 +174,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     first.try_recv().unwrap().unwrap();
     second.try_recv().unwrap().unwrap();
     third.try_recv().unwrap_err();
+    assert!(throttle.is_boosted(), "apply is waiting for the flush");
     flushes.try_recv().unwrap().run();
     assert!(worker.as_mut().now_or_never().is_none());
     third.try_recv().unwrap().unwrap();

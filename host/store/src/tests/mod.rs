@@ -40,6 +40,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
 use tokio::sync::oneshot;
 
+use crate::throttle::IoThrottle;
 use crate::types::RaftEntry;
 use crate::{
     Identity, Log, LogId, Proposal, Runtime, ShardLog, StateConfig, StateMachine, StateReader,
@@ -107,13 +108,14 @@ pub fn try_open_state(
     dir: &Path,
     purged: Option<LogId>,
 ) -> Result<(StateMachine, StateReader), StoreError> {
-    StateMachine::open(config(dir, purged), Arc::new(NoFunctions))
+    StateMachine::open(config(dir, purged), Arc::new(NoFunctions), IoThrottle::new())
 }
 
 /// Opens a state that starts a flush at `memtable_bytes_max` unflushed bytes.
 pub fn open_bounded(dir: &Path, memtable_bytes_max: usize) -> (StateMachine, StateReader) {
     let functions = Arc::new(NoFunctions);
-    StateMachine::open_bounded(config(dir, None), functions, memtable_bytes_max).unwrap()
+    StateMachine::open_bounded(config(dir, None), functions, IoThrottle::new(), memtable_bytes_max)
+        .unwrap()
 }
 
 fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {

@@ -16,6 +16,7 @@ use super::{
     ME, SHARD, append, apply, close_state, log_id, members, open_log, open_state, proposal, put,
     read, run, try_open_state, value, without_changes,
 };
+use crate::throttle::IoThrottle;
 use crate::types::RaftEntry;
 use crate::{Identity, StateConfig, StateMachine, StoreError};
 
@@ -227,7 +228,8 @@ fn storage_state_of_another_is_refused_and_left_alone() {
                 identity,
                 purged: None,
             };
-            let error = StateMachine::open(config, Arc::new(NoFunctions)).err().unwrap();
+            let error =
+                StateMachine::open(config, Arc::new(NoFunctions), IoThrottle::new()).err().unwrap();
             assert!(matches!(error, StoreError::ForeignState { found, .. } if found == ME));
             assert_eq!(state_files(dir.path()), before);
         }
