@@ -85,7 +85,7 @@ pub fn measure() -> Result<(), Failure> {
             part * WRITES / PARTS
         );
     }
-    crate::plot::write("churn", "10 million writes", &series)?;
+    crate::plot::lines("target/plots/churn.svg", "writes (millions)", WRITES as f64 / 1e6, &series)?;
     runtime.block_on(client.close());
     cluster.stop()
 }

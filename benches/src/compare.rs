@@ -59,7 +59,7 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
     if bars.is_empty() {
         return Ok(());
     }
-    crate::plot::bars("base", "rate, as a multiple of the earlier build's", &bars)
+    crate::plot::bars("target/plots/base.svg", &[("throughput relative to the base build", bars)])
 }
 
 /// Runs a binary once and records its results.

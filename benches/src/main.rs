@@ -38,7 +38,6 @@ mod scale;
 mod scan;
 mod shards;
 mod outsiders;
-mod table_plots;
 mod tenants;
 mod timeline;
 mod transactions;

@@ -15,7 +15,6 @@ mod edges;
 mod headers;
 mod lengths;
 mod links;
-mod pictures;
 mod sdk_reference;
 mod weight;
 mod vocabulary;
