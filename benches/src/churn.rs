@@ -85,7 +85,12 @@ pub fn measure() -> Result<(), Failure> {
             part * WRITES / PARTS
         );
     }
-    crate::plot::lines("target/plots/churn.svg", "writes (millions)", WRITES as f64 / 1e6, &series)?;
+    crate::plot::lines(
+        "target/plots/churn.svg",
+        "writes (millions)",
+        WRITES as f64 / 1e6,
+        &series,
+    )?;
     runtime.block_on(client.close());
     cluster.stop()
 }

@@ -49,7 +49,8 @@ pub fn bars(path: &str, panels: &[Bars<'_>]) -> Result<(), Failure> {
             .build_cartesian_2d(-max..1.2 * max, rows as f64..0.0)?;
         for (row, (label, value)) in bars.iter().enumerate() {
             let top = row as f64;
-            chart.draw_series([Rectangle::new([(0.0, top), (*value, top + 0.8)], COLOR.filled())])?;
+            chart
+                .draw_series([Rectangle::new([(0.0, top), (*value, top + 0.8)], COLOR.filled())])?;
             let rounded = (value * 100.0).round() / 100.0;
             let texts = [(label.clone(), -max), (rounded.to_string(), value + max / 50.0)];
             chart.draw_series(texts.map(|(text, x)| Text::new(text, (x, top + 0.2), FONT)))?;
@@ -59,7 +60,12 @@ pub fn bars(path: &str, panels: &[Bars<'_>]) -> Result<(), Failure> {
 }
 
 /// Draws line charts side by side. Each series is sampled at equal intervals up to `x_max`.
-pub fn lines(path: &str, x_label: &str, x_max: f64, series: &[(&str, Vec<f64>)]) -> Result<(), Failure> {
+pub fn lines(
+    path: &str,
+    x_label: &str,
+    x_max: f64,
+    series: &[(&str, Vec<f64>)],
+) -> Result<(), Failure> {
     let root = canvas(path, 260)?;
     for (area, (title, values)) in root.split_evenly((1, series.len())).iter().zip(series) {
         let mut chart = ChartBuilder::on(area)

@@ -97,7 +97,7 @@ pub const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// Log growth between size samples, which sets the precision of log size limits. A 1 GiB log needs
 /// 16,384 samples of 16 bytes.
-pub const LOG_MARK_BYTES: u64 = 64 << 10;
+pub const LOG_SAMPLE_BYTES: u64 = 64 << 10;
 
 /// Bytes purged per step over all shards. A larger entry is deleted in one step. Appends wait
 /// during a step, and redb reads what it deletes.
@@ -120,7 +120,7 @@ pub const LOG_WASTE_BYTES_MAX: u64 = 64 << 20;
 pub const LOG_COPY_BYTES: usize = 1 << 20;
 
 /// Maximum bytes in the final compaction pass, which blocks log commits.
-pub const LOG_COPY_REST_MAX: u64 = 1 << 20;
+pub const LOG_FINAL_PASS_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum catch-up passes before compaction is abandoned. Each pass has less to copy, unless the
 /// log grows as fast as it is copied.
@@ -201,7 +201,7 @@ pub const INLINE_BYTES_MAX: usize = 900;
 pub const CHECKPOINT_BYTES: u64 = 64 << 20;
 
 /// Write-ahead log size that a vacuum leaves in place. Reclaiming less is not worth an fsync.
-pub const WAL_AT_REST_BYTES_MAX: u64 = 1 << 20;
+pub const IDLE_WAL_BYTES_MAX: u64 = 1 << 20;
 
 /// Free space allowed in a state file, in addition to an amount equal to its live data. Beyond
 /// this, the state is copied to a new file. A snapshot may exceed its state by the same margin.
@@ -219,7 +219,7 @@ pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 
 /// Maximum expired change log rows removed per flush. At 64 MiB, this is more than a flush writes.
-pub const FORGOTTEN_CHANGE_ROWS_MAX: u32 = 1_024;
+pub const EXPIRED_CHANGE_ROWS_MAX: u32 = 1_024;
 
 /// Maximum change set batches read from memory at a time, since the read blocks apply.
 pub const CHANGE_BATCHES_READ: usize = 256;

@@ -98,7 +98,8 @@ impl ApplyWorker {
         let (mut outcomes, mut verify) = (Vec::with_capacity(weight(&entry)), None);
         let each = |state: &BufferedState, entry: Entry, AppliedEntry { outcome, called }| {
             if let Some(id) = entry.request {
-                tracing::debug!(target: "aspen::request", %id, %shard, entry = index.get(), "applied");
+                let entry = index.get();
+                tracing::debug!(target: "aspen::request", %id, %shard, entry, "applied");
             }
             if matches!(entry.command, Command::Verify) {
                 verify = Some(index);

@@ -25,7 +25,7 @@ pub fn apply_entry(
 ) -> Result<(), HostError> {
     let log_id = entry.log_id;
     if state.applied().is_some_and(|applied| applied.index >= log_id.index) {
-        return Err(HostError::new("applying in order", "the entry was applied before"));
+        return Err(HostError::new("checking the entry order", "the entry was already applied"));
     }
     let mut membership = None;
     match entry.payload {

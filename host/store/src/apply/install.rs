@@ -37,7 +37,7 @@ impl ApplyWorker {
 
     /// Switches to `file`, which contains all flushed data, and keeps the memtables. Readers switch
     /// too, and the flusher deletes the old file.
-    pub(super) fn go_over_to(
+    pub(super) fn switch_to(
         &mut self,
         file: StateFile,
         old: Box<SqliteState>,

@@ -91,7 +91,7 @@ impl StateMachine {
         let state = state.map_err(StateFileError::into_sqlite);
         let what = "opening";
         let state = state.context(StateStorageSnafu { what, path: file.path() })?;
-        let what = "starting a worker of";
+        let what = "starting a worker for";
         let flusher = Flusher::start(file, throttle.clone());
         let flusher = flusher.context(FileSnafu { what, path: &dir })?;
         let shared = Arc::new(Shared::new(dir, owner, snapshots, live, throttle));

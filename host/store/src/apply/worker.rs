@@ -80,7 +80,7 @@ impl ApplyWorker {
             ApplyRequest::Vacuum { done } => return self.vacuum_waiter = Some(done),
             ApplyRequest::Apply { entries, replies, done } => {
                 while self.is_full() && self.flusher.is_running() {
-                    self.flush_ends().await;
+                    self.wait_for_flush().await;
                 }
                 #[cfg(madsim)]
                 crate::runtime::sim_cost::apply(
@@ -96,7 +96,7 @@ impl ApplyWorker {
             }
             ApplyRequest::Install { snapshot, done } => {
                 while self.flusher.is_running() {
-                    self.flush_ends().await;
+                    self.wait_for_flush().await;
                 }
                 (self.guarded(|worker| Ok(worker.install(snapshot)?)), done)
             }
@@ -134,14 +134,14 @@ impl ApplyWorker {
     /// Flushes the last memtables, unless something failed, and closes the file.
     async fn finish(mut self) {
         while self.flusher.is_running() {
-            self.flush_ends().await;
+            self.wait_for_flush().await;
         }
         if self.shared.failed().is_none() && self.is_ahead() {
             self.flusher.flush(self.state.flush());
-            self.flush_ends().await;
+            self.wait_for_flush().await;
         }
         let Self { shared, state, flusher, verifier, alive, .. } = self;
-        shared.verifications.give_up();
+        shared.verifications.abort();
         verifier.stop().await;
         // Close readers first, so that the writer closes last and empties the write-ahead log.
         drop(state);
@@ -174,22 +174,22 @@ impl ApplyWorker {
             return;
         }
         if !is_due {
-            return self.vacuum_if_asked();
+            return self.vacuum_if_requested();
         }
         if let Some(failed) = self.shared.failed() {
             answer(&mut self.next_flush_waiters, &Err(io::Error::other(failed)));
-            return self.vacuum_if_asked();
+            return self.vacuum_if_requested();
         }
         if !self.is_ahead() {
             answer(&mut self.next_flush_waiters, &Ok(()));
-            return self.vacuum_if_asked();
+            return self.vacuum_if_requested();
         }
         self.flush_waiters.append(&mut self.next_flush_waiters);
         self.flusher.flush(self.state.flush());
     }
 
     /// Starts a requested vacuum, unless a snapshot is being copied from the file.
-    fn vacuum_if_asked(&mut self) {
+    fn vacuum_if_requested(&mut self) {
         let Some(done) = self.vacuum_waiter.take() else { return };
         self.copying = self.shared.copying.clone().try_lock_owned().ok();
         if self.copying.is_some() && self.shared.failed().is_none() {
@@ -211,7 +211,7 @@ impl ApplyWorker {
     }
 
     /// Waits for the current flush to finish, preempting other work on the file.
-    async fn flush_ends(&mut self) {
+    async fn wait_for_flush(&mut self) {
         self.flusher.boost();
         self.flusher.interrupt();
         let flushed = self.flusher.finished().await;
@@ -228,7 +228,7 @@ impl ApplyWorker {
                 Ok(())
             }
             FileResult::Vacuumed => Ok(()),
-            FileResult::Moved { file, old } => Ok(self.go_over_to(file, old)?),
+            FileResult::Moved { file, old } => Ok(self.switch_to(file, old)?),
         });
         if self.flusher.is_running() {
             // The old file is still to be deleted.

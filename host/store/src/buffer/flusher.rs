@@ -81,13 +81,16 @@ struct RunningTask {
 impl Flusher {
     /// Starts a worker for `file`.
     pub fn start(file: SqliteState, throttle: IoThrottle) -> io::Result<Self> {
-        let (mut flusher, tasks) = Self::unattended(file, throttle);
+        let (mut flusher, tasks) = Self::without_worker(file, throttle);
         flusher.worker = Some(Pool::Flush.spawn(work(tasks))?);
         Ok(flusher)
     }
 
     /// Creates a flusher with no worker. The caller runs the tasks from the receiver.
-    pub fn unattended(file: SqliteState, throttle: IoThrottle) -> (Self, mpsc::Receiver<FileTask>) {
+    pub fn without_worker(
+        file: SqliteState,
+        throttle: IoThrottle,
+    ) -> (Self, mpsc::Receiver<FileTask>) {
         let (tasks, receiver) = mpsc::channel(1);
         let (file, begun) = (Some(file), Instant::now());
         (Self { file, running: None, throttle, begun, tasks, worker: None }, receiver)

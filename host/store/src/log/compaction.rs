@@ -17,7 +17,7 @@ use super::directory::LogDirectory;
 use super::request::LogRequest;
 use super::tail::{ShardTail, ShardTails};
 use crate::error::{StoreError, chain};
-use crate::limits::{LOG_COPY_PASSES_MAX, LOG_COPY_REST_MAX, LOG_WASTE_BYTES_MAX};
+use crate::limits::{LOG_COPY_PASSES_MAX, LOG_FINAL_PASS_BYTES_MAX, LOG_WASTE_BYTES_MAX};
 use crate::sync::lock;
 use crate::throttle::IoThrottle;
 
@@ -30,12 +30,15 @@ pub struct CopyBounds {
     /// Unused bytes allowed in the file, in addition to an amount equal to the log size.
     pub waste_bytes_max: u64,
     /// Maximum bytes copied in the final pass.
-    pub rest_bytes_max: u64,
+    pub final_pass_bytes_max: u64,
 }
 
 impl Default for CopyBounds {
     fn default() -> Self {
-        Self { waste_bytes_max: LOG_WASTE_BYTES_MAX, rest_bytes_max: LOG_COPY_REST_MAX }
+        Self {
+            waste_bytes_max: LOG_WASTE_BYTES_MAX,
+            final_pass_bytes_max: LOG_FINAL_PASS_BYTES_MAX,
+        }
     }
 }
 
@@ -74,7 +77,7 @@ impl Compaction {
         let changes = lock(shards).keys().map(|shard| (*shard, 0)).collect();
         self.copying = Some(Copying { changes, purges: Purges::new(), passes: 0 });
         let sent = self.send(db, None);
-        self.give_up_on(sent);
+        self.abort_on_error(sent);
     }
 
     /// Records the changes made by requests just written to the log file.
@@ -116,16 +119,16 @@ impl Compaction {
             })
         };
         let rest: u64 = changes.iter().map(rest).sum();
-        let is_last = rest <= self.bounds.rest_bytes_max;
+        let is_last = rest <= self.bounds.final_pass_bytes_max;
         let finished = match copied {
             Ok(_) if !is_last && *passes >= LOG_COPY_PASSES_MAX => {
-                Err(std::io::Error::other("the log grows faster than it is copied").into())
+                Err(std::io::Error::other("the log is growing faster than it can be copied").into())
             }
             Ok(copy) if !is_last => self.send(db, Some(copy)).map(|()| None),
             Ok(copy) => finish(db, &copy, changes).map(|()| Some(copy)),
             Err(error) => Err(error),
         };
-        let Some(copy) = self.give_up_on(finished).flatten() else { return Ok(None) };
+        let Some(copy) = self.abort_on_error(finished).flatten() else { return Ok(None) };
         self.directory.publish_copy()?;
         Ok(self.copying.take().map(|copying| (copy, copying.purges)))
     }
@@ -157,17 +160,17 @@ impl Compaction {
     }
 
     /// Abandons the copy on error. The original file remains in use.
-    fn give_up_on<T>(&mut self, result: Result<T, redb::Error>) -> Option<T> {
+    fn abort_on_error<T>(&mut self, result: Result<T, redb::Error>) -> Option<T> {
         result
             .inspect_err(|error| {
-                tracing::warn!("the raft log's file keeps its size: copying it failed: {error}");
-                self.give_up();
+                tracing::warn!("raft log compaction failed: {error}");
+                self.abort();
             })
             .ok()
     }
 
     /// Abandons the copy and reclaims its space. The copy must already be closed.
-    pub fn give_up(&mut self) {
+    pub fn abort(&mut self) {
         self.copying = None;
         if let Err(error) = self.directory.remove_copy() {
             tracing::warn!("{}", chain(&error));

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Guarantees that the copier only reads the log, that an incomplete copy is never used, and that a
-//! commit waits for at most [`LOG_COPY_REST_MAX`] bytes of copying. Out of scope: swapping the
+//! commit waits for at most [`LOG_FINAL_PASS_BYTES_MAX`] bytes of copying. Out of scope: swapping the
 //! files (`compaction.rs`).
 
 use std::collections::BTreeMap;
@@ -109,7 +109,7 @@ impl Copier {
 
     /// Gives the copier a task.
     pub fn send(&self, task: CopyTask) {
-        debug_assert!(!self.stops.0.load(Ordering::Relaxed), "a copier stops when it is dropped");
+        debug_assert!(!self.stops.0.load(Ordering::Relaxed), "the copier runs until it is dropped");
         // Sending fails only if the copier panicked, in which case no copy is produced.
         let _ = self.tasks.send(task);
     }
@@ -149,7 +149,7 @@ fn copy_to_new(
 ) -> Result<Database, redb::Error> {
     let copy = match copy {
         Some(copy) => copy,
-        None => directory.make_copy(Database::builder().set_cache_size(LOG_PAGE_CACHE_BYTES))?,
+        None => directory.create_copy(Database::builder().set_cache_size(LOG_PAGE_CACHE_BYTES))?,
     };
     for (shard, from) in changes {
         copy_entries(view, &copy, *shard, *from, pass)?;

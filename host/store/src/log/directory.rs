@@ -28,7 +28,7 @@ pub trait LogDirectory: Send + Sync + 'static {
     fn remove_journal(&self) -> Result<(), StoreError>;
 
     /// Creates an empty copy, replacing any previous one.
-    fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
+    fn create_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
 
     /// Renames the copy over the log. After an error, the next startup may find either file.
     fn publish_copy(&self) -> Result<(), StoreError>;
@@ -86,7 +86,7 @@ impl LogDirectory for LogFile {
         files::remove(&self.journal())
     }
 
-    fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
+    fn create_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
         self.remove_copy().map_err(as_io)?;
         // A copy is made when less than half of the file is in use.
         if !files::has_capacity(&self.0, self.disk_bytes() / 2) {

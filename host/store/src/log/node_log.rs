@@ -125,10 +125,7 @@ impl Log {
         while db.as_ref().is_some_and(|db| Arc::strong_count(db) > 1) {
             tokio::task::yield_now().await;
         }
-        match has_panicked {
-            true => Err(io::Error::other("the writer of the raft log panicked, see above")),
-            false => closed,
-        }
+        if has_panicked { Err(io::Error::other("the raft log writer panicked")) } else { closed }
     }
 
     fn start(
@@ -150,7 +147,7 @@ impl Log {
             Ok((load(&db, &path, identity, open_journal)?, db))
         }));
         let ((shards, journal), db) = opened.unwrap_or_else(|_| {
-            Err("redb panicked reading it".into()).context(LogCorruptSnafu { path: &path })
+            Err("redb panicked while reading it".into()).context(LogCorruptSnafu { path: &path })
         })?;
         let (db, shards) = (Arc::new(db), Arc::new(Mutex::new(shards)));
         let open = Arc::new(Mutex::new(Some(db.clone())));
@@ -187,7 +184,7 @@ impl Log {
             delay: delay.clone(),
         };
         let worker = spawn_worker("aspen-log", LOG_WRITER_STACK_BYTES, writer.run())
-            .context(FileSnafu { what: "starting the writer of", path: &path })?;
+            .context(FileSnafu { what: "starting the writer for", path: &path })?;
         let handle = LogHandle {
             requests: sender,
             worker: Mutex::new(Some(worker)),

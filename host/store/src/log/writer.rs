@@ -95,7 +95,7 @@ impl LogWriter {
             let copied = take_copied(&mut requests);
             let result = self.guarded(|this| this.write_counted(&mut requests, !open));
             if result.is_ok() {
-                requests.iter().for_each(LogRequest::note_written);
+                requests.iter().for_each(LogRequest::record_written);
                 self.compaction.iter_mut().for_each(|compaction| compaction.note(&requests));
             }
             // Respond in reverse. The last append covers the earlier ones and openraft accepts any
@@ -114,7 +114,7 @@ impl LogWriter {
                 self.compact_file(copied);
             } else if let (Some(copied), Some(compaction)) = (copied, &mut self.compaction) {
                 drop(copied);
-                compaction.give_up();
+                compaction.abort();
             }
         }
         if let (None, Some(compaction)) = (self.failure.get(), &self.compaction)
@@ -152,9 +152,9 @@ impl LogWriter {
             let take = || compaction.take(copied, &self.db, &self.shards);
             match catch_unwind(AssertUnwindSafe(take)) {
                 Ok(Ok(None)) => {}
-                Ok(Ok(Some((copy, purges)))) => self.go_over_to(copy, purges),
+                Ok(Ok(Some((copy, purges)))) => self.switch_to(copy, purges),
                 Ok(Err(error)) => drop(self.fail(&chain(&error))),
-                Err(_) => drop(self.fail("redb panicked copying the raft log, see above")),
+                Err(_) => drop(self.fail("redb panicked during raft log compaction")),
             }
         } else if self.has_deleted && self.purging.is_empty() {
             self.has_deleted = false;
@@ -163,7 +163,7 @@ impl LogWriter {
     }
 
     /// Switches to `copy`, which may still contain entries purged after they were copied.
-    fn go_over_to(&mut self, copy: Database, purges: Purges) {
+    fn switch_to(&mut self, copy: Database, purges: Purges) {
         let copy = Arc::new(copy);
         *lock(&self.open) = Some(copy.clone());
         let old = std::mem::replace(&mut self.db, copy);
@@ -189,14 +189,14 @@ impl LogWriter {
                 let (what, path) = ("writing", self.path.clone());
                 chain(&StoreError::LogStorage { what, path, source: Box::new(source) })
             }
-            Err(_) => format!("raft log {}: redb panicked, see above", self.path.display()),
+            Err(_) => format!("raft log {}: redb panicked", self.path.display()),
         };
         Err(self.fail(&error))
     }
 
     /// Marks the log as permanently failed.
     fn fail(&mut self, error: &str) -> String {
-        let error = format!("{error}; the log takes nothing more until this node restarts");
+        let error = format!("{error}; the log will reject writes until this node restarts");
         tracing::error!("{error}");
         self.purging = Purging::default();
         self.failure.get_or_init(|| error).clone()
@@ -229,16 +229,17 @@ impl LogWriter {
         if self.system_has_committed() {
             self.since_committed = LOG_COMMITTED_INTERVAL;
         } else if !is_last && self.write_to_journal(requests)? {
-            requests.iter_mut().rev().for_each(LogRequest::answer_journaled);
+            requests.iter_mut().rev().for_each(LogRequest::acknowledge_journaled);
             self.journaled.append(requests);
             return Ok(());
         }
         let has_journaled = !self.journaled.is_empty();
         requests.splice(..0, self.journaled.drain(..));
         let identity = encode(&self.identity);
-        let row = match is_last {
-            true => Some(identity.to_vec()),
-            false => has_journaled.then(|| self.journal.mark().next().row(&identity)),
+        let row = if is_last {
+            Some(identity.to_vec())
+        } else {
+            has_journaled.then(|| self.journal.mark().next().row(&identity))
         };
         self.commit(requests, row, is_last)?;
         if has_journaled {
@@ -378,10 +379,8 @@ impl LogWriter {
                 return None;
             }
             memory.committed_unsaved = false;
-            let committed = match is_injected(Bug::ApplyBeforeCommit) {
-                true => memory.last(),
-                false => memory.committed,
-            };
+            let committed =
+                if is_injected(Bug::ApplyBeforeCommit) { memory.last() } else { memory.committed };
             Some((tail.shard, committed))
         };
         lock(&self.shards).values().filter_map(unsaved).collect()

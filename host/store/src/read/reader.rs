@@ -175,12 +175,19 @@ impl StateReader {
             let marked = recovery::mark(&shared.dir, &divergence);
             // Without the marker file, the divergence is detected again after a restart.
             if let Err(error) = marked {
-                tracing::error!("{} cannot be marked: {}", shared.owner.shard, chain(&error));
+                tracing::error!(
+                    "cannot mark {} as diverged: {}",
+                    shared.owner.shard,
+                    chain(&error)
+                );
             }
             shared.fail(&divergence);
         });
         if marked.await.is_err() {
-            tracing::error!("{}: marking panicked", self.shared.owner.shard);
+            tracing::error!(
+                "{}: panic while writing the divergence marker",
+                self.shared.owner.shard
+            );
         }
     }
 

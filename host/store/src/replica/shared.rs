@@ -84,7 +84,7 @@ impl Shared {
     /// Records the error that stops the replica, unless one is already recorded.
     pub fn fail(&self, error: &dyn std::error::Error) {
         let reason = chain(error);
-        tracing::error!("{} stops: {reason}", self.owner.shard);
+        tracing::error!("{} stopped: {reason}", self.owner.shard);
         lock(&self.live).status.failed.get_or_insert(reason);
     }
 
@@ -112,7 +112,7 @@ impl Shared {
     }
 
     /// Begins a read of the live state on a dedicated connection.
-    pub fn begin_read_apart(&self) -> Result<ReadTransaction, HostError> {
+    pub fn begin_dedicated_read(&self) -> Result<ReadTransaction, HostError> {
         ReadTransaction::begin(&self.live, |_| None)
     }
 

@@ -30,7 +30,7 @@ pub struct Worker {
 #[derive(Debug)]
 enum WorkerThread {
     Own(ThreadId),
-    OfPool(Pool),
+    Pooled(Pool),
 }
 
 impl Worker {
@@ -114,7 +114,7 @@ impl Pool {
             future.await;
             let _ = running.send(());
         })?;
-        Ok(Worker { ended: Some(ended), thread: WorkerThread::OfPool(self) })
+        Ok(Worker { ended: Some(ended), thread: WorkerThread::Pooled(self) })
     }
 }
 
@@ -133,8 +133,8 @@ impl Drop for Worker {
         // The worker itself may drop the last handle, with a request that held the handle.
         let waits_for_itself = match self.thread {
             WorkerThread::Own(thread) => thread == thread::current().id(),
-            WorkerThread::OfPool(Pool::Apply) => Pool::current().is_some(),
-            WorkerThread::OfPool(pool) => Pool::current() == Some(pool),
+            WorkerThread::Pooled(Pool::Apply) => Pool::current().is_some(),
+            WorkerThread::Pooled(pool) => Pool::current() == Some(pool),
         };
         if !waits_for_itself {
             // A panic was already reported by the panic hook and by every unanswered request.

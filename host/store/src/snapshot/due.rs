@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn snapshot_of_a_large_state_waits_for_as_much_log() {
         let (due, large) = (SnapshotDue::default(), 100 << 20);
-        assert!(due.take(SMALL_STATE_BYTES), "a small one is always made");
+        assert!(due.take(SMALL_STATE_BYTES), "a small state is always due");
         assert!(!due.take(large));
         due.applied(large - 1);
         assert!(!due.take(large));
@@ -69,10 +69,10 @@ mod tests {
         let begun = due.begun();
         due.applied(7);
         due.made(begun);
-        assert_eq!(due.begun(), 7, "what came meanwhile is not in it");
+        assert_eq!(due.begun(), 7, "later entries are not covered");
         assert!(!due.take(large));
         due.want();
-        assert!(due.take(large), "one that is wanted is made");
+        assert!(due.take(large), "a forced snapshot is due");
         assert!(!due.take(large), "once");
     }
 }

@@ -41,7 +41,7 @@ impl SnapshotFile {
         let what = "opening snapshot";
         let file = File::open(path).context(FileSnafu { what, path })?;
         let found = file.metadata().context(FileSnafu { what, path })?.len();
-        ensure!(found == bytes, SnapshotCorruptSnafu { path, what: "its length is wrong" });
+        ensure!(found == bytes, SnapshotCorruptSnafu { path, what: "file size mismatch" });
         Ok(Self { path: path.to_path_buf(), bytes, checksum, file: Arc::new(file) })
     }
 
@@ -97,7 +97,7 @@ impl SnapshotFile {
     }
 
     fn expect(&self, found: [u8; 32]) -> Result<(), StoreError> {
-        let (path, what) = (&self.path, "its checksum is wrong");
+        let (path, what) = (&self.path, "checksum mismatch");
         ensure!(found == self.checksum, SnapshotCorruptSnafu { path, what });
         Ok(())
     }

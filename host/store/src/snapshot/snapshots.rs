@@ -105,12 +105,11 @@ impl Snapshots {
             }
             return Ok(current.clone());
         }
-        match self.owns(&file.path) {
-            true => files::publish(&file.path, &target)?,
-            false => {
-                file.copy_to(&target)?;
-                files::sync_directory(&target)?;
-            }
+        if self.owns(&file.path) {
+            files::publish(&file.path, &target)?
+        } else {
+            file.copy_to(&target)?;
+            files::sync_directory(&target)?;
         }
         let file = file.moved_to(target);
         let fresh = Snapshot { meta, snapshot: file };

@@ -108,7 +108,7 @@ pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
     let format = stored & 0xffff;
     // A file that shrank and grew again, or was emptied, is an empty database to SQLite.
     if format == 0 || stored != stored_format(format) {
-        return Err(StateFileError::Content { what: "its form" });
+        return Err(StateFileError::Content { what: "the format version" });
     }
     if format == FORMAT { Ok(()) } else { Err(StateFileError::Format { format, expected: FORMAT }) }
 }

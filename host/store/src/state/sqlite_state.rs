@@ -61,8 +61,8 @@ pub struct SqliteState {
 }
 
 impl SqliteState {
-    /// Opens the state in file `path`; returns its owner too. With `is_checked`
-    /// it looks for corrupt pages, which reads the whole file.
+    /// Opens the state file at `path` and returns it with its owner. If `is_checked` is true, scans
+    /// the whole file for corrupt pages.
     pub fn open(path: &Path, is_checked: bool) -> Result<(Self, Owner), StateFileError> {
         let db = schema::open(path)?;
         if is_checked {
@@ -87,7 +87,7 @@ impl SqliteState {
     }
 
     /// Switches to a copy of this state at `path`. This instance performs no further writes.
-    pub fn go_over_to(&mut self, path: &Path) -> Result<Self, StateFileError> {
+    pub fn switch_to(&mut self, path: &Path) -> Result<Self, StateFileError> {
         Ok(Self {
             db: schema::open(path)?,
             file: None,
@@ -155,7 +155,7 @@ impl SqliteState {
             let _: Result<(), rusqlite::Error> = self.run("ROLLBACK");
         }
         let path = &self.path;
-        written.context(StateStorageSnafu { what: "writing a flush", path })?;
+        written.context(StateStorageSnafu { what: "flush", path })?;
         self.progress = flush.progress;
         self.membership = flush.membership.clone();
         self.checkpoint_if_due(throttle)
@@ -271,7 +271,7 @@ impl SqliteState {
         Ok(())
     }
 
-    /// Closes and deletes the files, after [`Self::go_over_to`].
+    /// Closes and deletes the files, after [`Self::switch_to`].
     pub fn remove(self) -> Result<(), StoreError> {
         // If this fails, closing merely takes longer.
         let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
@@ -374,7 +374,7 @@ mod tests {
         let large = flush(&[("a", Some(record(10))), ("first", Some(record(500_000)))]);
         let error = chain(&state.write(&large, &IoThrottle::new()).unwrap_err());
         assert!(error.contains("database or disk is full"), "{error}");
-        assert!(error.contains("state.db: writing a flush failed"), "{error}");
+        assert!(error.contains("state.db: flush failed"), "{error}");
         state.close().unwrap();
         let (mut state, _) = SqliteState::open(&path, true).unwrap();
         assert_eq!((get(&state, "first"), get(&state, "a")), (Some(record(10)), None));

@@ -18,7 +18,7 @@ use super::sqlite_state::SqliteState;
 use super::state_file::StateFile;
 use crate::error::{StateStorageSnafu, StoreError, chain};
 use crate::files;
-use crate::limits::{STATE_WASTE_BYTES_MAX, WAL_AT_REST_BYTES_MAX};
+use crate::limits::{IDLE_WAL_BYTES_MAX, STATE_WASTE_BYTES_MAX};
 use crate::throttle::IoThrottle;
 
 /// A state in a new file.
@@ -38,7 +38,7 @@ pub fn vacuum(
     // Copy first, because a checkpoint would fill a file that is about to be deleted.
     let moved = move_if_mostly_empty(state, current, throttle, is_interrupted)?;
     let should_stop = || is_interrupted.load(Ordering::Relaxed);
-    if moved.is_some() || should_stop() || state.wal_bytes() <= WAL_AT_REST_BYTES_MAX {
+    if moved.is_some() || should_stop() || state.wal_bytes() <= IDLE_WAL_BYTES_MAX {
         return Ok(moved);
     }
     state.prepare_checkpoint(throttle)?;
@@ -82,12 +82,12 @@ fn move_if_mostly_empty(
     files::remove_database(&new)?;
     let flag = is_interrupted.clone();
     if let Err(error) = copy(&mut state.db, &new, throttle, move || flag.load(Ordering::Relaxed)) {
-        tracing::info!("{} keeps its size for now: {}", path.display(), chain(&error));
+        tracing::info!("skipping vacuum of {}: {}", path.display(), chain(&error));
         files::remove_database(&new)?;
         return Ok(None);
     }
     files::publish(&new, &file.path)?;
-    let opened = state.go_over_to(&file.path).map_err(StateFileError::into_sqlite);
+    let opened = state.switch_to(&file.path).map_err(StateFileError::into_sqlite);
     let state = opened.context(StateStorageSnafu { what: "opening", path: &file.path })?;
     Ok(Some(MovedState { state, file }))
 }

@@ -123,7 +123,7 @@ fn storage_counts_the_memory_of_records_and_of_change_sets_apart() {
 }
 
 #[test]
-fn storage_read_takes_the_connection_of_the_read_before() {
+fn storage_reads_reuse_connections() {
     let Parts { reader, _dir, .. } = open();
     let first = reader.shared.begin_read().unwrap();
     first.db().pragma_update(None, "cache_size", 77).unwrap();
@@ -176,9 +176,14 @@ proptest! {
                     (committed, is_between) = (model.clone(), true);
                     state.begin();
                 }
-                Step::Read => readers.push((lock(&reader.shared.live).memtables(), committed.clone())),
+                Step::Read => {
+                    readers.push((lock(&reader.shared.live).memtables(), committed.clone()));
+                }
                 Step::BeginFlush if flush.is_none() && is_between => flush = Some(state.flush()),
-                Step::Write => flush.iter().for_each(|flush| file.write(flush, &IoThrottle::unlimited()).unwrap()),
+                Step::Write => {
+                    let throttle = IoThrottle::unlimited();
+                    flush.iter().for_each(|flush| file.write(flush, &throttle).unwrap());
+                }
                 Step::EndFlush if flush.as_ref().is_some_and(|flush| {
                     flush.progress.applied == file.applied()
                 }) => {

@@ -50,7 +50,7 @@ fn corruption(dir: &Path, corruption: impl FnOnce(&mut Vec<u8>)) {
 }
 
 type Corruption = fn(&mut Vec<u8>);
-const DAMAGES: [Corruption; 4] = [
+const CORRUPTIONS: [Corruption; 4] = [
     |bytes| bytes.clear(),
     |bytes| bytes.truncate(bytes.len() / 2),
     |bytes| bytes[..16].fill(7),
@@ -82,7 +82,7 @@ fn storage_state_reopens_with_everything_it_applied() {
 
 #[test]
 fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
-    for ruin in DAMAGES {
+    for ruin in CORRUPTIONS {
         let dir = tempfile::tempdir().unwrap();
         run(async {
             let (mut machine, reader) = open_state(dir.path());
@@ -130,7 +130,7 @@ fn storage_key_that_changed_in_the_index_of_leases_is_corruption() {
 
 #[test]
 fn storage_corrupt_state_is_restored_from_its_snapshot() {
-    for ruin in DAMAGES {
+    for ruin in CORRUPTIONS {
         let dir = tempfile::tempdir().unwrap();
         run(async {
             let (mut machine, reader) = open_state(dir.path());
@@ -168,7 +168,7 @@ fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
         fs::write(&snapshot, bytes).unwrap();
         let error = try_open_state(dir.path(), Some(log_id(1, 4))).err().unwrap();
         assert!(matches!(error, StoreError::StateLost { purged, .. } if purged.index == 4));
-        assert!(error.to_string().contains("join it again"), "{error}");
+        assert!(error.to_string().contains("and rejoin"), "{error}");
     });
 }
 
@@ -211,7 +211,7 @@ fn storage_state_behind_the_log_is_applied_again_at_start() {
 }
 
 #[test]
-fn storage_state_of_another_is_refused_and_left_alone() {
+fn storage_foreign_state_is_rejected_unmodified() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());
