@@ -56,7 +56,11 @@ impl FedShard {
             identity: Identity { cluster: 1, node: NodeId::new(1) },
             purged: None,
         };
-        let (machine, reader) = StateMachine::open(config, Arc::new(NoFunctions))?;
+        let (machine, reader) = StateMachine::open(
+            config,
+            Arc::new(NoFunctions),
+            aspen_store::IoThrottle::unlimited(),
+        )?;
         let index = reader.status().applied.map_or(0, |applied| applied.index);
         Ok(FedShard { machine, reader, index })
     }

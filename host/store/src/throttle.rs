@@ -48,7 +48,7 @@ impl IoThrottle {
     }
 
     /// Returns a throttle that never pauses, for offline work.
-    pub(crate) fn unlimited() -> Self {
+    pub fn unlimited() -> Self {
         Self(Arc::new(Mutex::new(Bucket { boosts: 1, ..Bucket::new(Instant::now()) })))
     }
 

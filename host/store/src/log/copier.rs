@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Guarantees that the copier only reads the log, that an incomplete copy is never used, and that a
-//! commit waits for at most [`LOG_FINAL_PASS_BYTES_MAX`] bytes of copying. Out of scope: swapping the
-//! files (`compaction.rs`).
+//! commit waits for at most [`LOG_FINAL_PASS_BYTES_MAX`] bytes of copying. Out of scope:
+//! swapping the files (`compaction.rs`).
 
 use std::collections::BTreeMap;
 use std::io;

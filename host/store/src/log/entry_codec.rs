@@ -36,7 +36,7 @@ pub enum EntryError {
     },
     /// Written by a newer version, or not by Aspen.
     #[snafu(display(
-        "unsupported log entry (format {format}, kind {kind}); this binary supports format \
+        "unsupported log entry (format {format}, kind {kind}); this binary reads format \
          {FORMAT}"
     ))]
     Format {
