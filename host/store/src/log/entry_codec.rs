@@ -36,7 +36,7 @@ pub enum EntryError {
     },
     /// Written by a newer version, or not by Aspen.
     #[snafu(display(
-        "unsupported log entry (format {format}, kind {kind}); this binary reads format \
+        "log entry has format {format} and kind {kind}; this binary reads format \
          {FORMAT}"
     ))]
     Format {
