@@ -40,29 +40,32 @@ fn of_request(request: &Request) -> Option<String> {
         Request::Place(PlacementChange::Move { shard, to, .. }) => format!("{shard} moves to {to}"),
         Request::Place(PlacementChange::Rebalance) => "replicas rebalanced".into(),
         Request::SetBudget { prefix, units: Some(units) } => {
-            format!("budget {prefix}: {units} units a second")
+            format!("budget {prefix}: {units} units per second")
         }
         Request::SetBudget { prefix, units: None } => format!("budget {prefix} removed"),
         Request::SwitchProfile { profile, .. } => format!("functions run with {profile}"),
         Request::AddSignature { name, signature } => {
-            format!("name {name}: sha256:{} signed by {}", signature.component, signature.publisher)
+            format!(
+                "alias {name}: sha256:{} signed by {}",
+                signature.component, signature.publisher
+            )
         }
         _ => return None,
     })
 }
 
 fn of_command(command: &Command) -> Option<String> {
-    let points = |name, component| format!("name {name} points to sha256:{component}");
+    let points = |name, component| format!("alias {name} points to sha256:{component}");
     Some(match command {
         Command::Upload(Upload { name, bytes }) => points(name, ComponentHash::of(bytes)),
         Command::FinishUpload { name, component } | Command::Point { name, component, .. } => {
             points(name, *component)
         }
         Command::Canary { name, canary: Some((component, percent)), .. } => {
-            format!("name {name} sends {percent}% to sha256:{component}")
+            format!("alias {name} sends {percent}% to sha256:{component}")
         }
-        Command::Canary { name, canary: None, .. } => format!("name {name} has no canary"),
-        Command::RemoveName { name } => format!("name {name} removed"),
+        Command::Canary { name, canary: None, .. } => format!("alias {name} has no canary"),
+        Command::RemoveName { name } => format!("alias {name} removed"),
         Command::Schedule(new @ NewSchedule { name, call, .. }) => {
             format!(
                 "schedule {name} calls {} {} ({})",

@@ -5,7 +5,8 @@
 //! the owners of leases (`apply/transact.rs`), the response (`redact.rs`), and nodes, which may do
 //! everything (`aspen-node`).
 
-use crate::request::{ChangesRequest, Request, ScanRequest};
+use crate::parameters::{ChangesRequest, ScanRequest};
+use crate::request::Request;
 use aspen_core::access::{Grant, Permission, RunMode};
 use aspen_core::entry::Command;
 use aspen_core::function::Call;

@@ -3,8 +3,7 @@
 //! A node charges [`before`] ahead of the work, and [`after`] for the part that only the response
 //! shows. Out of scope: the token bucket (`aspen-node`).
 
-use crate::request::Request;
-use crate::response::Response;
+use crate::request::{Request, Response};
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::Fuel;

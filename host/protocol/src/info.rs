@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use aspen_core::change::ChangeSet;
 use aspen_core::digest::Digest;
+use aspen_core::entry::QueryReply;
 use aspen_core::ids::{
     Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId, Revision, ShardId,
     Timestamp, ViewId,
@@ -215,4 +216,13 @@ pub struct ChangesPage {
     pub through: Revision,
     /// True if the shard had later revisions already.
     pub more: bool,
+}
+
+/// The result of replaying a historical call without side effects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplayedCall {
+    /// The result with the original component.
+    pub was: QueryReply,
+    /// The reply with the other component.
+    pub now: QueryReply,
 }

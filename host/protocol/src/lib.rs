@@ -7,7 +7,8 @@
 //! - `timed`: the timestamp that accompanies every message
 //! - `token`, `scan_token`, `watch_token`: positions from which scans and watches resume
 //! - `info`, `metrics`: the status that nodes report
-//! - `request`, `response`: the messages
+//! - `parameters`, `error`: request parameters and error replies
+//! - `macros`, `request`: the table of requests and their replies
 //! - `authorize`: the permissions that a request needs
 //! - `redact`: the filter for responses and errors
 //! - `cost`: the budget units of a request
@@ -19,23 +20,25 @@ mod scan_token;
 mod watch_token;
 mod info;
 mod metrics;
-mod request;
-mod response;
+mod parameters;
+mod error;
+mod macros;
+pub mod request;
 pub mod authorize;
 pub mod redact;
 pub mod cost;
 pub mod audited;
 
+pub use error::ErrorReply;
 pub use info::{
     BudgetUsage, ChangesPage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse,
-    Holdings, LeaseInfo, LeasePage, NodeStatus, ReplicaStatus, ViewInfo,
+    Holdings, LeaseInfo, LeasePage, NodeStatus, ReplayedCall, ReplicaStatus, ViewInfo,
 };
 pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
-pub use request::{
-    ChangesFrom, ChangesRequest, Consistency, JoinProof, PROTOCOL_VERSION, Query, Request,
-    ScanRequest,
+pub use parameters::{
+    ChangesFrom, ChangesRequest, Consistency, JoinProof, PROTOCOL_VERSION, Query, ScanRequest,
 };
-pub use response::{ErrorReply, ReplayedCall, Response};
+pub use request::{Incoming, Request, Response, TypedRequest, Validated};
 pub use scan_token::ScanToken;
 pub use timed::Timed;
 pub use timed::exact_time;

@@ -5,9 +5,9 @@
 //! since it could log them anyway. A new response, error or fault variant does not compile until it
 //! is handled here. Out of scope: function return values.
 
+use crate::error::ErrorReply;
 use crate::metrics::NodeMetrics;
-use crate::request::Request;
-use crate::response::{ErrorReply, Response};
+use crate::request::{Request, Response};
 use aspen_core::access::{Grant, Permission, RunMode};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::Cause;
@@ -123,7 +123,9 @@ impl<'a> Redactor<'a> {
             QueryWrites { key } if !self.deploys => self.key(key),
             ValueNotKept { key } => self.key(key),
             // The text comes from the storage engine, and may quote a row.
-            Failed { reason } => *reason = "`aspen status` shows an operator the cause".into(),
+            Failed { reason } => {
+                *reason = "an operator can find the cause with `aspen status`".into()
+            }
             // These repeat parts of the request, or describe the cluster.
             QueryWrites { .. } | Invalid { .. } | NotFound { .. } | Malformed { .. } => {}
             BadComponent { .. } | Denied { .. } | Unsigned { .. } | Unavailable { .. } => {}

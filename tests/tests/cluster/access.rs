@@ -139,7 +139,7 @@ async fn cluster_without_majority_still_reports_an_operator_its_state_and_no_dat
     let status = client.status().await;
     assert_eq!(status.iter().filter(|(_, status)| status.is_ok()).count(), 1);
     let error = client.read(["a"], stale(Duration::from_secs(60))).await.unwrap_err().to_string();
-    assert!(error.contains("a majority of the nodes must run"), "{error}");
+    assert!(error.contains("this node cannot reach a quorum"), "{error}");
     cluster.start_node(0).await;
     assert!(client.get("a").await.unwrap().is_some());
     cluster.stop().await;

@@ -248,7 +248,7 @@ async fn cluster_historical_read_that_is_no_moment_is_refused() {
     };
     assert!(scan(At::Revision(Revision::new(1))).await.contains("give a time"));
     let tomorrow = Timestamp::new(u64::MAX / 2);
-    assert_eq!(scan(At::Time(tomorrow)).await, "that timestamp is in the future");
+    assert_eq!(scan(At::Time(tomorrow)).await, "the timestamp is in the future");
     let shard = aspen_core::placement::ShardRouter::new(4).unwrap().shard(b"k0");
     let never = client.get_at("k0", At::Revision(Revision::new(u64::MAX))).await.unwrap_err();
     assert!(never.to_string().starts_with(&format!("{shard} is at r")), "{never}");
@@ -299,7 +299,7 @@ async fn cluster_historical_read_is_refused_where_values_are_not_kept_or_too_man
         client.scan(KeyRange::prefix(prefix), ScanOptions { at, ..ScanOptions::default() })
     };
     for (prefix, words) in
-        [("two/", "the value of two/a is not kept"), ("many/", "by more than 64 MiB")]
+        [("two/", "the value of two/a was not retained"), ("many/", "more than 64 MiB of changes")]
     {
         let error = scan(prefix).await.map(|items| items.len()).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");

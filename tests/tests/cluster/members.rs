@@ -187,7 +187,12 @@ async fn cluster_unknown_client_is_refused_with_the_reason() {
     let ConnectError::Request { source: RequestError::Denied { reason } } = refused else {
         panic!("{refused}")
     };
-    assert_eq!(reason, format!("key {key} is not a client of this cluster; ask for a ticket"));
+    assert_eq!(
+        reason,
+        format!(
+            "key {key} is not a client of this cluster; request a ticket from an administrator"
+        )
+    );
     let other = Ticket::new(7, ticket.nodes().to_vec(), ticket.secret().cloned()).unwrap();
     let other = Client::connect_with(&other, Options::default()).await.err().unwrap();
     assert!(matches!(other, ConnectError::OtherCluster { expected: 7, .. }), "{other}");

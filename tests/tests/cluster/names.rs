@@ -134,7 +134,7 @@ async fn cluster_profile_is_switched_only_to_what_every_node_knows() {
     let refused = client.switch_profile(unknown).await.unwrap_err();
     assert!(
         matches!(&refused, RequestError::Refused { refused: ErrorReply::Invalid { reason } }
-            if reason.contains(&format!("cannot run {unknown}: install a newer version there"))),
+            if reason.contains(&format!("cannot run {unknown}; upgrade that node"))),
         "{refused}"
     );
     assert_eq!(client.profiles().await.unwrap().present, [first]);

@@ -327,7 +327,7 @@ async fn placement_takes_no_node_with_an_older_binary() {
         Request::Join { address: address(), version: PROTOCOL_VERSION - 1, proof: None },
     ];
     for answer in answers(older).await {
-        assert!(format!("{answer:?}").contains("upgrade Aspen here"), "{answer:?}");
+        assert!(format!("{answer:?}").contains("upgrade Aspen on this node"), "{answer:?}");
     }
 }
 

@@ -88,7 +88,7 @@ async fn replay_reports_what_a_call_did_on_every_node_and_changes_no_file() {
         assert_eq!(files(&data.join("shard-0")), before);
         cluster.start_node(node).await;
         let in_use = at(last).unwrap_err();
-        assert!(in_use.to_string().contains("is in use: "), "{in_use}");
+        assert!(in_use.to_string().contains("is in use by"), "{in_use}");
     }
     let nowhere = tempfile::tempdir().unwrap();
     assert!(replay(nowhere.path(), SHARD, 1).is_err());
@@ -129,7 +129,7 @@ async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
     assert_eq!(versions, [done, done], "each transfer before it wrote both");
     let gone = replay(&data, SHARD, 10).unwrap_err();
     let text = gone.to_string();
-    assert!(text.contains("entry 10 of s0 cannot be run again: the log has"), "{text}");
+    assert!(text.contains("entry 10 of s0 cannot be replayed: only entries"), "{text}");
     cluster.start_node(0).await;
     cluster.stop().await;
 }

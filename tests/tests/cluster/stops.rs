@@ -118,8 +118,11 @@ async fn cluster_stale_reads_continue_without_a_majority() {
     let (old, unserved) =
         tokio::join!(boosted.read(["k"], stale(Duration::ZERO)), boosted.put("k", "w"));
     let (old, unserved) = (old.unwrap_err().to_string(), unserved.unwrap_err().to_string());
-    assert!(old.contains("this replica is older than 0 ms"), "{old}");
-    assert!(unserved.contains("a majority of the shard's replicas must answer"), "{unserved}");
+    assert!(old.contains("this replica is more than 0 ms stale"), "{old}");
+    assert!(
+        unserved.contains("a majority of the shard's replicas must be reachable"),
+        "{unserved}"
+    );
     boosted.close().await;
     client.close().await;
     cluster.start_node(0).await;

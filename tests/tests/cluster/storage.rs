@@ -54,7 +54,7 @@ async fn storage_embedded_store_keeps_everything_over_a_restart() {
         let client = store.client();
         assert_eq!(client.put("k", "v").await.unwrap().version.get(), round);
         let second = aspen_node::open(dir.path()).await.err().unwrap();
-        assert!(second.to_string().contains("is in use: "), "{second}");
+        assert!(second.to_string().contains("is in use by"), "{second}");
         store.close().await;
     }
 }

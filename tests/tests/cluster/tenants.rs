@@ -201,7 +201,7 @@ async fn cluster_invitation_for_a_node_key_needs_that_key() {
     let thief = tenant(&cluster, &admin, "thief", &[&format!("join:{}", address.id)]).await;
     assert!(thief.client.add_node(&address).await.unwrap_err().is_denied());
     let refused = thief.client.join_node(&address, &thief.secret, thief.secret.public()).await;
-    assert!(refused.unwrap_err().to_string().contains("not signed by the key of the node"));
+    assert!(refused.unwrap_err().to_string().contains("not signed with the node's key"));
     let proof = Some(JoinProof { operator: key_of(&thief.secret), signature: Bytes::new() });
     let answer =
         thief.ask(&Request::Join { address: address.to_string(), version: 1, proof }).await;

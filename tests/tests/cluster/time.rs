@@ -1,6 +1,6 @@
 //! Leases and TTLs under clock skew and downtime, on a node with a test-controlled clock.
 //!
-//! Out of scope: clock skew between nodes (see the simulation and `host/node/src/clock.rs`).
+//! Out of scope: clock skew between nodes (see the simulation and `node/replica/clock`).
 
 use std::time::Duration;
 

@@ -313,7 +313,7 @@ async fn cluster_scan_continues_by_token() {
         client.put(key, vec![7; 1 << 20]).await.unwrap();
     }
     let all = client.read(&large, Consistency::Linearizable).await.unwrap_err().to_string();
-    assert_eq!(all, "the keys hold more than 4194304 bytes, read fewer");
+    assert_eq!(all, "response exceeds 4194304 bytes; read fewer keys");
     assert_eq!(client.read(&large[..3], Consistency::Linearizable).await.unwrap().records.len(), 3);
     // An invalid range in a transaction's read set is rejected as early as possible.
     let inverted = client.transact(|t| async move {

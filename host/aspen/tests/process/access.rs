@@ -29,9 +29,7 @@ fn process_principal_calls_one_function_and_does_nothing_else() {
     assert_eq!(with(&till, &["scan", "catalog/"]), (0, String::new(), String::new()));
     let denied = |args: &[&str], needs: &str| {
         let (code, output, errors) = with(&till, args);
-        let want = format!(
-            "aspen: access denied: this takes the permission {needs}, ask an administrator"
-        );
+        let want = format!("aspen: access denied: this request requires the permission {needs}");
         assert_eq!((code, &output[..], errors), (1, "", want), "{args:?}");
     };
     denied(&["call", "bank", "open", "--key", "account/ben", "ben", "1"], "call:bank:open");
@@ -145,7 +143,7 @@ fn process_client_keeps_its_secret_and_its_time_ends() {
     let kept = node.ok(&["auth", "--json"]);
     assert!(kept.contains(r#""budget":900"#), "{kept}");
     let (code, _, errors) = with(&ticket, &["scan"]);
-    assert!(code == 1 && errors.contains("has no permission any more"), "{code} {errors}");
+    assert!(code == 1 && errors.contains("has expired or been revoked"), "{code} {errors}");
 }
 
 #[test]

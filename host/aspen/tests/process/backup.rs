@@ -213,7 +213,11 @@ fn process_backup_that_is_corrupt_is_named_and_makes_no_cluster() {
         // A file of the wrong size is found before the restore begins.
         let has_size = bad.join(file).metadata().map(|it| it.len()).ok()
             == Some(first.join(file).metadata().unwrap().len());
-        let refusal = if has_size { "was not restored to the end" } else { "holds no Aspen node" };
+        let refusal = if has_size {
+            "contains an incomplete restore"
+        } else {
+            "does not contain an Aspen node"
+        };
         assert!(started.contains(refusal), "{name}: {started}");
     }
     std::fs::remove_file(first.join("manifest.json")).unwrap();
@@ -415,7 +419,7 @@ fn process_backup_that_was_killed_continues_as_of_the_same_moment() {
         // A node that starts must have everything: that is checked below.
         let Err(errors) = Server::try_start(&start) else { return true };
         let is_node = data.join("node.json").exists();
-        assert!(!is_node || errors.contains("run `aspen backup restore` again"), "{errors}");
+        assert!(!is_node || errors.contains("rerun `aspen backup restore`"), "{errors}");
         false
     });
     let server = Server::start(&start);

@@ -90,7 +90,7 @@ fn process_directory_refuses_what_its_node_cannot_follow() {
     let names_both = [&one, &other].iter().all(|dir| errors.contains(&cluster(dir)));
     assert!(code == 1 && names_both, "{errors}");
     let (code, errors) = refused(&["--data", path(&one), "--init"]);
-    assert!(code == 1 && errors.contains("holds an Aspen node already"), "{errors}");
+    assert!(code == 1 && errors.contains("already contains an Aspen node"), "{errors}");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn process_directory_of_a_refused_start_is_left_as_it_was() {
     let taken = taken.local_addr().unwrap().to_string();
     let join = ["--timeout", "1", "--join", path(&first)];
     for (args, code, expect) in [
-        (&[][..], 1, "holds no Aspen node"),
+        (&[][..], 1, "does not contain an Aspen node"),
         (&["--init", "--shards", "0"], 1, "a cluster must have 1 to 256 shards"),
         (&["--init", "--listen", &taken], 1, "cannot bind"),
         (&join, 3, "no answer from the cluster within 1s"),

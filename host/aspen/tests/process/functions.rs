@@ -168,7 +168,7 @@ fn process_dry_run_makes_the_past_calls_again() {
     assert_eq!(node.does(&format!("{balance} --at r2")), "7", "before the transfer");
     let json = node.does(&format!("{balance} --at r2 --json"));
     assert!(json.contains(r#""revision":2"#) && json.contains(r#""value":"7""#), "{json}");
-    node.fails(&format!("{balance} --at r99"), 1, "was never at r99");
+    node.fails(&format!("{balance} --at r99"), 1, "has not reached r99");
 
     let try_with = |component: &str, more: &[&str]| {
         node.ok(&[&["function", "replay", "bank", "--component", component], more].concat())
@@ -204,8 +204,8 @@ fn refuses_dry_runs(node: &Node, component: ComponentHash) {
     node.with_client(async |client| {
         let put = client.put("k", "v").await.unwrap().revision;
         for (revision, want) in [
-            (put, format!("revision {put} is of no call whose arguments are kept")),
-            (put.next(), format!("nothing came after {put} yet")),
+            (put, format!("revision {put} is not a call with recorded arguments")),
+            (put.next(), format!("no revision exists after {put}")),
         ] {
             let refused = client.replay_call(ShardId::new(0), revision, component).await;
             assert_eq!(refused.err().map(|error| error.to_string()), Some(want));
@@ -213,7 +213,7 @@ fn refuses_dry_runs(node: &Node, component: ComponentHash) {
     });
     let dry_run = "function replay bank --component bank-next --since 10m";
     node.does("cluster retention --time 0");
-    node.fails(dry_run, 1, "the change log is off");
+    node.fails(dry_run, 1, "the change log is disabled");
     node.does("cluster retention --time 1h");
-    node.fails(dry_run, 1, "are not kept any more");
+    node.fails(dry_run, 1, "are no longer retained");
 }

@@ -31,7 +31,7 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     assert_eq!(state.execute("UPDATE kv SET value = x'00'", []).unwrap(), 1);
     state.close().unwrap();
     let (code, _, errors) = doctor(&dir);
-    let expect = "row checksum mismatch: the next start rebuilds the state";
+    let expect = "row checksum mismatch: the state will be rebuilt at the next startup";
     assert!(code == 1 && errors.contains(expect), "{errors}");
     // After an unclean shutdown, startup checks for corruption.
     std::fs::write(dir.join("shard-0/state.open"), "").unwrap();

@@ -111,7 +111,7 @@ fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
     let saved =
         run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
     assert!(saved.0 == 0 && saved.2.contains("all keys and schedules of s"), "{saved:?}");
-    refused(&directory.path().join("none"), "holds no Aspen node");
+    refused(&directory.path().join("none"), "does not contain an Aspen node");
     // An empty log file counts as lost: with a new log, the node could vote twice.
     std::fs::write(dirs[0].join("log.redb"), "").unwrap();
     refused(&dirs[0], "keep the directory, and continue without it");

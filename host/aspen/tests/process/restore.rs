@@ -204,7 +204,7 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
         code == 1 && errors.contains("1 keys were written") && errors.contains("line 2"),
         "{errors}"
     );
-    assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
+    assert!(Server::try_start(&node).err().unwrap().contains("contains an incomplete restore"));
 
     std::fs::remove_dir_all(data).unwrap();
     // A pipe holds far less than this, so the import is still running when it is killed.
@@ -217,7 +217,7 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
         .unwrap();
     killed.stdin.as_mut().unwrap().write_all(lines.as_bytes()).unwrap();
     killed.kill().and_then(|()| killed.wait()).unwrap();
-    assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
+    assert!(Server::try_start(&node).err().unwrap().contains("contains an incomplete restore"));
 
     std::fs::write(&file, lines).unwrap();
     ok(data, &import);

@@ -111,7 +111,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     node.does("auth role release sign:shop*");
     node.does(&format!("auth add ci --role release --key {key}"));
     assert_eq!(node.does("auth who sign:shop"), "ci", "no administrator");
-    let unsigned = "shop takes only components that ci has signed";
+    let unsigned = "shop accepts only components signed by ci";
     let sign = |file, name, key| {
         node.does(&format!("function sign {file} --name {name} --key-file {key}"))
     };
@@ -124,7 +124,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     let renamed =
         std::fs::read_to_string(format!("{bank}.sig")).unwrap().replace("shop-test", "shop");
     write(&node, "bank.wasm.sig", renamed);
-    node.fails(&upload, 1, "the signature is not one of this component");
+    node.fails(&upload, 1, "the signature is not valid for this component");
     sign(&bank, "shop", &good);
     node.does(&upload);
 
@@ -160,10 +160,10 @@ fn process_invitation_lets_one_node_in_once() {
         assert!(errors.contains(words), "{name}: {errors}");
     };
     let late = node.does("auth invite late --expires 1ms");
-    refused("late", &late, "no permission any more");
+    refused("late", &late, "has expired or been revoked");
     let once = node.does("auth invite n2");
     let second = join("n2", &once).unwrap();
-    refused("other", &once, "has let a node in already");
+    refused("other", &once, "has already been used");
     assert_eq!(with(&once, "get a").0, 1);
 
     let key = node.does(&format!("auth new-key {}", node.file("n3/node.key")));
@@ -176,7 +176,7 @@ fn process_invitation_lets_one_node_in_once() {
     second.kill();
     std::fs::create_dir(node.file("again")).unwrap();
     std::fs::copy(node.file("n2/node.key"), node.file("again/node.key")).unwrap();
-    refused("again", &once, "has let a node in already");
+    refused("again", &once, "has already been used");
     let changes = node.does("auth audit --kind change");
     assert!(
         changes.contains(&format!("node {key}@")) && changes.ends_with("node n2 removed"),
@@ -212,7 +212,7 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
         "principal ada, roles reader",
         "retention 2000 ms",
         "role reader removed",
-        "not done: role reader removed: role reader is held",
+        "rejected: role reader removed: role reader is held",
         "principal ada removed",
     ];
     let changes = events("change");
@@ -223,7 +223,7 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     assert_eq!((&changes[5]["by"], &changes[5]["from"]), (&json!("founder"), &json!("127.0.0.1")));
     assert_eq!(node.run(&["auth", "audit", "--follow", "--timeout", "5s"]).0, 0);
     let deploys = events("deploy");
-    assert!(deploys.len() == 1 && deploys[0].to_string().contains("name who points to sha256:"));
+    assert!(deploys.len() == 1 && deploys[0].to_string().contains("alias who points to sha256:"));
     // These changes differ only after the point where their text is truncated.
     let long = format!("auth role long read:{}", "k".repeat(600));
     node.does(&long);
@@ -234,7 +234,8 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
         assert!(begun.elapsed() < Duration::from_secs(90), "no stranger is recorded");
     }
     let denials = events("denial").into_iter();
-    let denials = denials.filter(|it| it["by"] == "ada" && it["what"] == "lacks write:a");
+    let denials =
+        denials.filter(|it| it["by"] == "ada" && it["what"] == "missing permission write:a");
     assert_eq!(denials.map(|it| it["count"].as_u64().unwrap()).sum::<u64>(), 3);
 }
 
@@ -249,7 +250,11 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
     for line in
         ["delete --prefix KEY", "put KEY forged", "get KEY", "data versions KEY", "data export KEY"]
     {
-        node.fails(&line.replace("KEY", "_aspen/audit/change/0"), 1, "only a plain scan or watch");
+        node.fails(
+            &line.replace("KEY", "_aspen/audit/change/0"),
+            1,
+            "only plain scans and watches",
+        );
     }
     let scanned = node.does("scan _aspen/audit/change/");
     assert!(
@@ -275,7 +280,7 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
             let change = watch.next().await.unwrap().changes.pop().unwrap();
             let event: Json =
                 serde_json::from_slice(change.after.unwrap().value.unwrap().as_bytes()).unwrap();
-            if event["what"] == "lacks deploy:x" {
+            if event["what"] == "missing permission deploy:x" {
                 break (change.key.to_string(), event);
             }
         };
@@ -298,7 +303,7 @@ fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
     node.with_client(async |client| client.put("slow/a", vec![7; 1 << 20]).await.unwrap());
     for line in ["get slow/b", "put slow/b 1", "scan slow/x", "watch slow/"] {
         let (code, _, errors) = with(&ada, line);
-        assert!(code != 0 && errors.contains("ask again in"), "{line}: {errors}");
+        assert!(code != 0 && errors.contains("retry in"), "{line}: {errors}");
     }
     node.does(&format!(
         "upload {} --name who",
@@ -315,13 +320,13 @@ fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
         node.does(&format!("auth scope who {key_scope}"));
         for verb in ["call", "query"] {
             let (_, _, errors) = node.run(&[verb, "who", "run", "--key", key]);
-            assert_eq!(errors.contains("ask again in"), counts, "{key_scope} {key}: {errors}");
+            assert_eq!(errors.contains("retry in"), counts, "{key_scope} {key}: {errors}");
         }
     }
     assert_eq!(with(&ada, "put slowly 1").0, 0);
     node.does(&format!("backup {}", node.file("backup")));
     assert!(node.does("auth usage").contains("slow/*  budget 1: 1 requests, 257 units"));
-    assert!(node.does("auth audit").contains("budget slow/*: 1 units a second"));
+    assert!(node.does("auth audit").contains("budget slow/*: 1 units per second"));
 
     // Each page costs over a second of this budget, so a snapshot scan waits between pages.
     node.does("auth budget slow/* any");

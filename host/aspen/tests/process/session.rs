@@ -135,10 +135,10 @@ fn process_directory_in_use_and_directory_without_a_node_are_named() {
     let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let second = Server::try_start(&["node", "--data", path(&dir)]).err().unwrap();
-    assert!(second.contains("is in use: "), "{second}");
+    assert!(second.contains("is in use by"), "{second}");
     let empty = directory.path().join("empty");
     let none = Server::try_start(&["node", "--data", path(&empty)]).err().unwrap();
-    assert!(none.contains("holds no Aspen node; create one with"), "{none}");
+    assert!(none.contains("does not contain an Aspen node; create one with"), "{none}");
     let bad = Server::try_start(&["node", "--data", path(&empty), "--join", "aspen1xyz"]);
     assert!(bad.err().unwrap().contains("bad ticket"));
 }

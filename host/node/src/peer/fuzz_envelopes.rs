@@ -22,8 +22,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
+use super::message::PlacementMap;
 use super::message::{ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage, ReadIndex};
-use super::placement_map::PlacementMap;
 use super::snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
 
 #[global_allocator]

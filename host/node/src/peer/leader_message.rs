@@ -1,6 +1,6 @@
 //! Requests that only a shard's leader can serve.
 //!
-//! Out of scope: leader discovery (`ask.rs`) and the handlers (`peer_requests/leader.rs`).
+//! Out of scope: leader discovery (`replication/routing.rs`) and the handlers (`node/peers.rs`).
 
 use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, Owner, Timestamp, TxnId, ViewId};

@@ -54,7 +54,8 @@ fn access_is_pinned() {
     check(
         Response::Access { epoch: 300, list },
         &format!(
-            "011bac02010561646d696e010561646d696e0107666f756e646572{key}00010561646d696e000001016e0102612a01ac0201620177"
+            "011bac02010561646d696e010561646d696e0107666f756e646572{key}00010561646d696e00000\
+             1016e0102612a01ac0201620177"
         ),
     );
     let usage = ClientUsage {
@@ -123,7 +124,7 @@ fn joins_and_budgets_are_pinned() {
     check(Request::SetBudget { prefix: prefix(), units: 300.try_into().ok() }, "012802612a01ac02");
     check(Request::Budgets, "0129");
     let used = BudgetUsage { prefix: prefix(), budget: 300, requests: 1, units: 2, over_budget: 3 };
-    check(Response::Budgets(vec![used]), "01230102612aac02010203");
+    check(Response::Budgets(vec![used]), "01240102612aac02010203");
 }
 
 #[test]
