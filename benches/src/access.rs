@@ -35,7 +35,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         )
         .await?;
         let limit = QuotaLimit { keys: Some(1 << 40), bytes: Some(1 << 50) };
-        admin.set_quota(&"lot-*".parse()?, Some(limit)).await?;
+        admin.admin().set_quota(&"lot-*".parse()?, Some(limit)).await?;
         load::run(&admin, put_under_quota, 256, 2 * time).await?;
         in_turns(
             "under a quota, against other keys",

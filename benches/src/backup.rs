@@ -246,7 +246,7 @@ async fn fill(client: &Client) -> Result<(), Failure> {
             some = some.write(format!("{{{}}}/{batch:06}/{number:03}", batch % 64), value);
         }
         let (client, some) = (client.clone(), some.build()?);
-        writes.spawn(async move { client.write(some).await.map(drop) });
+        writes.spawn(async move { client.commit(some).await.map(drop) });
         while writes.len() > 16 {
             writes.join_next().await.ok_or("a write is in progress")???;
         }

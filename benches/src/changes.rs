@@ -157,7 +157,7 @@ async fn all_delivered(watches: Vec<Watch>) -> Result<Vec<Watch>, Failure> {
     let mut tasks = JoinSet::new();
     for mut watch in watches {
         tasks.spawn(async move {
-            watch.next().await?;
+            watch.recv().await?;
             Ok::<_, Failure>(watch)
         });
     }

@@ -163,7 +163,8 @@ impl Cluster {
 
     /// Returns the number of the node that leads the first shard.
     pub async fn leader(&self, client: &Client) -> Result<u16, Failure> {
-        let leader = client.leader(ShardId::new(0)).await?.ok_or("the shard has no leader")?;
+        let leader =
+            client.admin().leader(ShardId::new(0)).await?.ok_or("the shard has no leader")?;
         Ok(leader.get() as u16)
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder, after};
+use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder};
 use tokio::task::JoinSet;
 use tokio_real as tokio;
 
@@ -47,8 +47,8 @@ fn fill_and_wait(expires: bool) -> Result<(f64, Duration), Failure> {
     let mut took = Duration::ZERO;
     if expires {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        let one = ScanOptions { keys_only: true, limit: 1, ..Default::default() };
-        while !runtime.block_on(client.scan(KeyRange::all(), one))?.is_empty() {
+        let one = ScanOptions::default().keys_only(true).limit(1);
+        while !runtime.block_on(client.scan_all(KeyRange::all(), one))?.is_empty() {
             std::thread::sleep(Duration::from_millis(100));
         }
         took = due.elapsed();
@@ -65,12 +65,12 @@ async fn fill(client: &Client, due: Option<Instant>) -> Result<(), Failure> {
         let client = client.clone();
         tasks.spawn(async move {
             let left = due.map(|due| due.saturating_duration_since(Instant::now()));
-            let expiry = left.map_or_else(Default::default, after);
+            let expiry = left.map_or_else(Default::default, aspen_client::ttl);
             let keys = from..from + KEYS_PER_WRITE;
             let write = keys.fold(TransactionBuilder::new(), |txn, n| {
                 txn.write_expiring(format!("key-{n:012}"), [b'v'; 20], expiry)
             });
-            client.write(write.build()?).await?;
+            client.commit(write.build()?).await?;
             Ok::<(), Failure>(())
         });
         if tasks.len() >= AT_ONCE {

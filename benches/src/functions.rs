@@ -85,7 +85,7 @@ async fn uploads(client: &Client) -> Result<(), Failure> {
         let component = large(number)?;
         bytes = component.len();
         let begun = Instant::now();
-        client.upload("large", component).await?;
+        client.functions().upload("large", component).await?;
         for n in 0..64 {
             client.call("large", "run", format!("k{n}"), &[]).await?;
         }
@@ -113,7 +113,7 @@ fn transfer(client: Client, n: u64) -> Done {
 
 /// Sets up the bank with two accounts for each of 1,000 tags.
 async fn open_bank(client: &Client, bank: &[u8]) -> Result<(), Failure> {
-    client.upload("bank", bank.to_vec()).await?;
+    client.functions().upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();
     for n in 0..2_000 {
         let (tag, side) = (format!("{{{:04}}}", n / 2), if n % 2 == 0 { "a" } else { "b" });
@@ -138,7 +138,7 @@ async fn be_bad(client: Client, n: usize, stop: Arc<AtomicBool>) -> (u64, u64) {
         if n == 0 {
             uploads += 1;
             if let Ok(component) = large(1_000 + uploads) {
-                let _ = client.upload("bad-large", component).await;
+                let _ = client.functions().upload("bad-large", component).await;
             }
         } else {
             loops += 1;
@@ -159,7 +159,7 @@ async fn bad_client(
         (core module $m (func (export "run") (loop (br 0))))
         (core instance $i (instantiate $m))
         (func (export "run") (canon lift (core func $i "run"))))"#;
-    client.upload("loop", wat::parse_str(endless)?).await?;
+    client.functions().upload("loop", wat::parse_str(endless)?).await?;
     open_bank(client, bank).await?;
     for clients in [1, 64] {
         let alone = load::run(client, transfer, clients, time).await?;
@@ -200,7 +200,7 @@ async fn crowd(client: &Client, dev: &Dev, bank: &[u8], time: Duration) -> Resul
         let mut component = bank.to_vec();
         component.extend([0, 6, 1, b'n']);
         component.extend((n as u32).to_le_bytes());
-        client.upload(&format!("bank-{n}"), component).await?;
+        client.functions().upload(&format!("bank-{n}"), component).await?;
     }
     let each = begun.elapsed().as_secs_f64() * 1e3 / CROWD as f64;
     for n in 0..CROWD {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, Val};
+use aspen_client::{Client, ErrorKind, Val};
 use futures::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
@@ -47,8 +47,10 @@ pub fn get_then_transaction(client: Client, n: u64) -> Done {
     Box::pin(async move {
         let key = format!("key-{:012}", spread(n) % 100_000);
         let seen = client.get(&key).await?;
-        client.transaction().read(&key, &seen).write(&key, [b'v'; 100]).commit().await?;
-        Ok(())
+        match client.transaction().expect(&key, &seen).put(&key, [b'v'; 100]).commit().await {
+            Err(error) if error.kind() != ErrorKind::Conflict => Err(error.into()),
+            _ => Ok(()),
+        }
     })
 }
 
@@ -137,7 +139,7 @@ pub fn print(what: &str, clients: usize, how: &str, measured: &LoadResults) {
 
 /// Uploads the bank, and opens the accounts that [`transfer`] uses.
 pub async fn open_accounts(client: &Client, bank: &[u8]) -> Result<(), Failure> {
-    client.upload("bank", bank.to_vec()).await?;
+    client.functions().upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();
     for n in 0..ACCOUNTS {
         let client = client.clone();

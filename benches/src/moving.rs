@@ -37,7 +37,7 @@ async fn fill(client: &Client) -> Result<(), Failure> {
         tasks.spawn(async move {
             let keys = from..(from + KEYS_PER_WRITE).min(KEYS);
             let write = keys.fold(TransactionBuilder::new(), |txn, n| txn.write(key(n), VALUE));
-            client.write(write.build()?).await?;
+            client.commit(write.build()?).await?;
             Ok::<(), Failure>(())
         });
         if tasks.len() >= 256 {
@@ -73,12 +73,12 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     let begun = Instant::now();
     runtime.block_on(async {
         // Move the leader's replica, which is the most expensive case.
-        let leader = client.leader(SHARD).await?;
-        client.move_replica(SHARD, leader, NodeId::new(4)).await?;
+        let leader = client.admin().leader(SHARD).await?;
+        client.admin().move_replica(SHARD, leader, NodeId::new(4)).await?;
         let is_there = |info: &aspen_protocol::ClusterInfo| {
             info.placement.replicas(SHARD).is_some_and(Replicas::is_settled)
         };
-        client.settle(is_there).await?;
+        client.admin().wait_for_placement(is_there).await?;
         Ok::<(), Failure>(())
     })?;
     let moved = begun.elapsed();

@@ -44,7 +44,7 @@ pub fn measure() -> Result<(), Failure> {
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     let leader = runtime.block_on(cluster.leader(&client))?;
-    let placement = runtime.block_on(client.cluster())?.placement;
+    let placement = runtime.block_on(client.admin().cluster())?.placement;
     let address =
         placement.address(aspen_client::NodeId::new(leader.into())).ok_or("no leader")?.parse()?;
     let mut ratios = vec![];

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder};
+use aspen_client::{Client, KeyRange, ReadAt, ScanOptions, TransactionBuilder};
 use aspen_core::placement::ShardRouter;
 use tokio::task::JoinSet;
 use tokio_real as tokio;
@@ -48,7 +48,7 @@ pub async fn fill(client: &Client, shards: u16) -> Result<(), Failure> {
             let some = std::mem::take(keys).into_iter();
             let some = some.fold(TransactionBuilder::new(), |t, n| t.write(key(n), [b'v'; 100]));
             let (client, some) = (client.clone(), some.build()?);
-            writes.spawn(async move { client.write(some).await.map(drop) });
+            writes.spawn(async move { client.commit(some).await.map(drop) });
         }
         while writes.len() > IN_FLIGHT {
             writes.join_next().await.ok_or("a write is in progress")???;
@@ -63,8 +63,9 @@ pub async fn fill(client: &Client, shards: u16) -> Result<(), Failure> {
 /// Scans all keys and returns the elapsed time.
 async fn scan(client: &Client, consistent: bool) -> Result<Duration, Failure> {
     let start = Instant::now();
-    let options = ScanOptions { snapshot: consistent, ..ScanOptions::default() };
-    let mut scan = client.scan_stream(KeyRange::all(), options).await?;
+    let options =
+        ScanOptions::default().at(if consistent { ReadAt::Snapshot } else { ReadAt::Latest });
+    let mut scan = client.scan(KeyRange::all(), options).await?;
     let mut found = 0;
     while let Some(items) = scan.next_page().await? {
         found += items.len() as u64;
@@ -195,7 +196,7 @@ fn opening(runtime: &tokio::runtime::Runtime, sites: &[Site]) -> Result<(), Fail
         let mut times = vec![];
         for _ in 0..100 {
             let start = Instant::now();
-            let options = ScanOptions { snapshot: true, limit: 1, ..ScanOptions::default() };
+            let options = ScanOptions::default().at(ReadAt::Snapshot).limit(1);
             runtime.block_on(client.scan_page(KeyRange::all(), options))?;
             times.push(start.elapsed());
         }

@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Consistency, Key, KeyRange, LeaseId, Operation, ShardId, Ticket, Transact, Value,
-    WriteOp,
+    Client, Key, KeyRange, LeaseId, Operation, ShardId, Ticket, Transact, Value, WriteOp,
 };
 use aspen_core::codec::{decode, encode};
 use aspen_core::entry::{Command, Outcome};
@@ -45,7 +44,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         cluster.run(&["auth", "add", "hostile", "--role", "hostile"])?.trim().parse()?;
     load::client_runtime()?.block_on(async {
         let (admin, honest) = (cluster.client().await?, Client::connect(&honest).await?);
-        admin.upload("bank", bank.to_vec()).await?;
+        admin.functions().upload("bank", bank.to_vec()).await?;
         admin.put("h-large", vec![7; 1 << 20]).await?;
         load::run(&honest, load::put, 64, time).await?;
         let rate =
@@ -83,7 +82,7 @@ fn attacks() -> Result<Vec<(&'static str, usize, Request)>, Failure> {
         Ok::<_, Failure>(write(Command::Transact(Transact::writes([put]))))
     };
     let get = |key| {
-        let (keys, consistency) = (vec![Key::new(key)?], Consistency::Linearizable);
+        let (keys, consistency) = (vec![Key::new(key)?], aspen_protocol::Consistency::Linearizable);
         Ok::<_, Failure>(Request::Get { shard: SHARD, keys, reads: vec![], consistency })
     };
     let then = vec![Operation::KeepAlive(LeaseId::new(1)); 20_000];

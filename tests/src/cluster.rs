@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Returns a client with the default timeouts.
     pub async fn client(&self) -> Client {
-        self.client_with(Options { limit: PATIENCE, ..Options::default() }).await
+        self.client_with(Options::default().timeout(PATIENCE)).await
     }
 
     /// Returns a client with custom timeouts.

@@ -38,7 +38,7 @@ impl Temper {
 
     fn options(self) -> Options {
         let limit = if self == Temper::Impatient { Duration::from_millis(250) } else { PATIENCE };
-        Options { limit, attempt: limit.min(Duration::from_secs(1)) }
+        Options::default().timeout(limit).attempt_timeout(limit.min(Duration::from_secs(1)))
     }
 }
 

@@ -284,6 +284,7 @@ fn conditions(bug: Bug) -> &'static str {
         // another.
         Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
+        Bug::ForgetLostReply => "--workload counters",
         Bug::MixedBatch => "--workload batches",
         Bug::RunAgain => "--workload schedules",
         Bug::OldComponent => "--workload versions",

@@ -42,7 +42,7 @@ pub async fn check(client: &Client, purchases: &[Purchase]) -> Result<(), Failur
             expected.entry(format!("{{{customer}}}/{part}")).or_default().add(one);
         }
     }
-    let items = client.scan(KeyRange::prefix("{"), ScanOptions::default()).await?;
+    let items = client.scan_all(KeyRange::prefix("{"), ScanOptions::default()).await?;
     let mut found = Sums::new();
     for item in items {
         let sum = Sum::parse(item.record.value.as_bytes());

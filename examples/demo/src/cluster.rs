@@ -94,7 +94,7 @@ impl Cluster {
 pub async fn wait_for_nodes(client: &Client, nodes: usize) -> Result<(), Failure> {
     let end = Instant::now() + Duration::from_secs(60);
     while Instant::now() < end {
-        let info = client.cluster().await?;
+        let info = client.admin().cluster().await?;
         let placement = &info.placement;
         if placement.nodes.keys().filter(|node| placement.has_arrived(**node)).count() >= nodes {
             return Ok(());
@@ -108,7 +108,7 @@ pub async fn wait_for_nodes(client: &Client, nodes: usize) -> Result<(), Failure
 pub async fn wait_for_equal_replicas(client: &Client, nodes: usize) -> Result<Digest, Failure> {
     let end = Instant::now() + Duration::from_secs(60);
     while Instant::now() < end {
-        let all = client.status().await;
+        let all = client.admin().status().await;
         let shards =
             all.into_iter().filter_map(|(_, status)| status.ok()?.shards.into_iter().next());
         let shards: Vec<_> = shards.collect();

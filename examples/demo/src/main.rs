@@ -66,7 +66,7 @@ async fn run(options: Options) -> Result<(), Failure> {
     let client = Client::connect(&cluster.ticket()?).await?;
     cluster::wait_for_nodes(&client, 3).await?;
     println!("cluster   3 nodes, 3 processes, in {}", directory.path().display());
-    let hash = client.upload("purchases", built.component).await?;
+    let hash = client.functions().upload("purchases", built.component).await?;
     println!("upload    purchases is {}", &hash.to_string()[..16]);
 
     let report = replay::replay(&client, &mut cluster, purchases.clone(), in_flight).await?;

@@ -85,8 +85,8 @@ async fn stop_and_start_leader(
         }
     };
     reached(purchases / 2).await;
-    let leader =
-        client.cluster().await?.leaders[0].ok_or("no leader in the middle of the replay")?;
+    let leader = client.admin().cluster().await?.leaders[0]
+        .ok_or("no leader in the middle of the replay")?;
     cluster.kill(leader.get()).await?;
     bar.set_message(format!("(leader {leader} killed)"));
     reached(purchases * 3 / 4).await;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use aspen_client::{ConnectError, RequestError, Timestamp, WriteError};
+use aspen_client::{Error, Timestamp};
 use aspen_protocol::ErrorReply;
 use snafu::Snafu;
 
@@ -47,7 +47,7 @@ pub enum BackupError {
     #[snafu(display(
         "{source}; a backup of this size requires the change log: see `aspen cluster retention`"
     ))]
-    NoHistory { source: RequestError },
+    NoHistory { source: Error },
     /// The path is a file, such as a streamed backup, rather than a directory.
     #[snafu(display("{} is not a directory: extract the archive first with `tar xf ARCHIVE -C \
         DIRECTORY`", path.display()))]
@@ -90,10 +90,10 @@ pub enum BackupError {
     Corrupt { path: PathBuf, reason: String },
     /// The cluster did not respond or rejected a request.
     #[snafu(display("{source}"), context(false))]
-    Request { source: RequestError },
+    Request { source: Error },
     /// The cluster rejected a component or alias.
     #[snafu(display("restoring {what}: {source}"))]
-    Write { what: String, source: WriteError },
+    Write { what: String, source: Error },
     /// The schedules do not fit the shards of the new cluster.
     #[snafu(display(
         "a shard would have {count} schedules; the limit is {}: restore with the original {shards} \
@@ -101,9 +101,7 @@ pub enum BackupError {
         aspen_core::limits::SCHEDULES_MAX
     ))]
     TooManySchedules { count: usize, shards: u16 },
-    /// A client could not connect to the new node.
-    #[snafu(display("{source}"), context(false))]
-    Connect { source: ConnectError },
+
     /// The new node rejected a part.
     #[snafu(display("the new node rejected part of the backup: {refused}"))]
     Refused { refused: ErrorReply },

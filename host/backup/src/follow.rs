@@ -15,7 +15,7 @@ use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aspen_client::{
-    Client, KeyRange, RequestError, ShardId, Timestamp, Watch, WatchFrom, WatchOptions,
+    Client, Error, ErrorKind, KeyRange, ShardId, Timestamp, Watch, WatchFrom, WatchOptions,
 };
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
@@ -81,7 +81,7 @@ pub async fn follow(
     stop: impl Future<Output = ()>,
     report: impl Fn(FollowEvent<'_>),
 ) -> Result<(), BackupError> {
-    let cluster = format!("{:032x}", client.cluster().await?.cluster);
+    let cluster = format!("{:032x}", client.admin().cluster().await?.cluster);
     let (_lock, files) = open(files, &cluster)?;
     let (files, progress, stop) = (&files, &Progress::default(), stop.shared());
     let changes = async {
@@ -100,8 +100,8 @@ pub async fn follow(
     let late = async {
         stop.clone().await;
         sleep(STOP_WAIT).await;
-        let last = "the latest changes were not backed up; rerun the command to resume".into();
-        Err(RequestError::Unreachable { waited: STOP_WAIT, last }.into())
+        let message = "timed out saving the latest changes; rerun the command to resume";
+        Err(Error::new(ErrorKind::Unavailable, message).into())
     };
     let whole = keep_base(client, files, options, progress, &report);
     tokio::select! {
@@ -186,7 +186,8 @@ fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
 
 /// Reports a transient error and waits, or returns a permanent one.
 async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<(), BackupError> {
-    if matches!(&error, BackupError::Request { source } if source.is_denied()) {
+    if matches!(&error, BackupError::Request { source } if source.kind() == ErrorKind::PermissionDenied)
+    {
         return Err(error);
     }
     report(FollowEvent::Failed(&error));
@@ -229,13 +230,12 @@ impl Follower<'_> {
         std::fs::create_dir_all(files.directory()).context(IoSnafu { what: "create", path })?;
         let number = numbers(&files)?.last().copied().unwrap_or(0);
         let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
-        let from =
-            |from| client.watch(KeyRange::all(), WatchOptions { from, ..Default::default() });
+        let from = |from| client.watch(KeyRange::all(), WatchOptions::default().from(from));
         let (functions, private, shared) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
             let is_forgotten = is_injected(Bug::ForgetStart);
             match from(if is_forgotten { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
-                Err(RequestError::Compacted { .. }) => {}
+                Err(error) if error.kind() == ErrorKind::Compacted => {}
                 watch => {
                     let watch = watch?;
                     progress.since.set(Some(Timestamp::default()));
@@ -244,7 +244,7 @@ impl Follower<'_> {
             }
         }
         let watch = from(WatchFrom::Now).await?;
-        let since = client.mark(KeyRange::all()).await?.time;
+        let since = client.watermark(KeyRange::all()).await?.time;
         let first = Segment::first(cluster.into(), number, since.get());
         let last = Segment { recipients: files.recipients(), ..first };
         progress.since.set(Some(since));
@@ -275,14 +275,14 @@ impl Follower<'_> {
 
     /// Saves everything up to now. Returns the number of change sets.
     async fn step(&mut self) -> Result<u64, BackupError> {
-        let mark = self.client.mark(KeyRange::all()).await?;
+        let mark = self.client.watermark(KeyRange::all()).await?;
         // List the catalog after taking the watermark, so that no alias from that time is missed.
         let after = Timestamp::new(self.last.until);
         let functions = functions::copy(self.client, &self.files, after).await?;
         let number = self.last.number + 1;
         let mut parts = PartFiles::new(&self.files, format!("segment-{number}"), "changes");
         let (mut batch, mut bytes) = (vec![], 0);
-        while let Some(set) = self.watch.next_until(&mark).await? {
+        while let Some(set) = self.watch.recv_until(&mark).await? {
             bytes += set.bytes();
             batch.push(set);
             if bytes >= BATCH_BYTES {
@@ -315,7 +315,7 @@ impl Follower<'_> {
         let (mut file, mut shared) = (None, BTreeSet::new());
         for shard in self.client.router().all() {
             let last = self.private.entry(shard).or_default();
-            for lease in self.client.leases(shard, *last).await?.1 {
+            for lease in self.client.leases().list(shard, *last).await?.1 {
                 // Leases with a shard in their ID are listed last, regardless of the cursor.
                 let is_known = match lease.lease.shard() {
                     Some(_) => shared.insert(lease.lease) && self.shared.contains(&lease.lease),

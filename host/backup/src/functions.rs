@@ -4,12 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use aspen_client::{Client, RequestError, Timestamp};
+use aspen_client::{Client, Error, ErrorKind, Timestamp};
 use aspen_core::access::{AccessChange, Permission, Policy};
 use aspen_core::ids::ComponentHash;
 use aspen_core::limits::{ALIASES_MAX, COMPONENTS_MAX};
 use aspen_node::ShardedRaftNode;
-use aspen_protocol::ErrorReply;
 use futures::future::try_join_all;
 use snafu::{OptionExt, ResultExt, ensure};
 
@@ -25,27 +24,30 @@ pub async fn copy(
     files: &Files,
     after: Timestamp,
 ) -> Result<Functions, BackupError> {
-    let mut listed = Functions { policy: client.policy().await?, ..Functions::default() };
-    let schedules = client.schedules().await?;
+    let mut listed = Functions { policy: client.admin().policy().await?, ..Functions::default() };
+    let schedules = client.functions().schedules().await?;
     listed.schedules = schedules.iter().map(|(name, it)| ScheduleContent::new(name, it)).collect();
-    for info in client.components().await? {
-        let alias = ignore_not_found(client.history(info.name.as_str()).await)?;
+    for info in client.functions().list().await? {
+        let alias = ignore_not_found(client.functions().history(info.name.as_str()).await)?;
         listed.names.extend(alias.map(|alias| AliasContent::new(&info.name, &alias)));
     }
-    listed.retention = client.change_logs().await?.first().map(|(_, log)| log.retention);
-    listed.quotas = client.quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
+    listed.retention = client.admin().change_logs().await?.first().map(|(_, log)| log.retention);
+    listed.quotas =
+        client.admin().quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
     // Last, so that it covers whatever changed during the listing.
     let logs = client.router().all().map(|shard| async move {
-        let changes = client.catalog_log(shard, after).await?.into_iter();
-        Ok::<_, RequestError>(changes.filter_map(move |change| Undo::new(shard, change)))
+        let changes = client.admin().catalog_log(shard, after).await?.into_iter();
+        Ok::<_, Error>(changes.filter_map(move |change| Undo::new(shard, change)))
     });
     listed.undo = try_join_all(logs).await?.into_iter().flatten().collect();
     listed.undo.sort_by_key(|undo| undo.time);
     for hash in listed.mentioned().cloned().collect::<BTreeSet<_>>() {
         let name = component_file(&hash);
         if !files.has(&name) {
-            let component = component_hash(&hash).ok_or(RequestError::Protocol)?;
-            let Some(bytes) = ignore_not_found(client.component(component).await)? else {
+            let component = component_hash(&hash)
+                .ok_or_else(|| Error::new(ErrorKind::Internal, "invalid component hash"))?;
+            let Some(bytes) = ignore_not_found(client.functions().download(component).await)?
+            else {
                 continue;
             };
             files.save(&name, &bytes)?;
@@ -55,9 +57,9 @@ pub async fn copy(
     Ok(listed)
 }
 
-fn ignore_not_found<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
+fn ignore_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
-        Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => Ok(None),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
 }
@@ -101,28 +103,36 @@ pub async fn restore(
 ) -> Result<(), BackupError> {
     let client = node.client().await?;
     if let Some(retention) = functions.retention {
-        client.retain(retention).await.context(WriteSnafu { what: "the retention policy" })?;
+        client
+            .admin()
+            .set_retention(retention)
+            .await
+            .context(WriteSnafu { what: "the retention policy" })?;
     }
     for (prefix, limit) in &functions.quotas {
-        client.set_quota(prefix, Some(*limit)).await.context(WriteSnafu { what: "the quotas" })?;
+        client
+            .admin()
+            .set_quota(prefix, Some(*limit))
+            .await
+            .context(WriteSnafu { what: "the quotas" })?;
     }
     restore_names(&client, files, &functions.names).await?;
     // Restore the policy after the aliases: it may require signatures, which are not backed up.
     Ok(restore_policy(&client, &functions.policy).await?)
 }
 
-async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), RequestError> {
+async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), Error> {
     for (role, permissions) in policy.roles.clone() {
         // The first ticket of the new cluster has this role, and must be able to issue the others.
         let permissions =
             if role.as_str() == "admin" { vec![Permission::Admin] } else { permissions };
-        client.change_access(AccessChange::SetRole { role, permissions }).await?;
+        client.admin().change_access(AccessChange::SetRole { role, permissions }).await?;
     }
     for (names, keys) in policy.key_scopes.clone() {
-        client.change_access(AccessChange::SetKeyScope { names, keys }).await?;
+        client.admin().change_access(AccessChange::SetKeyScope { names, keys }).await?;
     }
     for (prefix, units) in &policy.budgets {
-        client.set_budget(prefix, Some(*units)).await?;
+        client.admin().set_budget(prefix, Some(*units)).await?;
     }
     Ok(())
 }
@@ -153,9 +163,9 @@ async fn restore_names(
             Some((canary, _)) if stored.insert(canary) => {
                 upload_history(client, files, name).await?;
                 let bytes = read_component(files, canary)?;
-                client.upload(&spare, bytes).await.context(writing(name))?;
+                client.functions().upload(&spare, bytes).await.context(writing(name))?;
                 set_canary(client, files, name).await?;
-                client.remove_name(&spare).await.context(writing(name))?;
+                client.functions().remove_alias(&spare).await.context(writing(name))?;
             }
             _ => others.push(name),
         }
@@ -176,7 +186,7 @@ async fn upload_history(
 ) -> Result<(), BackupError> {
     for component in &name.history {
         let bytes = read_component(files, component)?;
-        client.upload(&name.name, bytes).await.context(writing(name))?;
+        client.functions().upload(&name.name, bytes).await.context(writing(name))?;
     }
     Ok(())
 }
@@ -190,7 +200,7 @@ async fn set_canary(
     let reason = format!("invalid canary hash for alias {}", name.name);
     let canary =
         component_hash(component).context(CorruptSnafu { path: files.directory(), reason })?;
-    client.canary(&name.name, Some((canary, *percent))).await.context(writing(name))
+    client.functions().canary(&name.name, Some((canary, *percent))).await.context(writing(name))
 }
 
 fn writing(name: &AliasContent) -> WriteSnafu<String> {

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use aspen_client::{At, Client, Key, KeyRange, Record, RequestError, ScanOptions, Timestamp};
+use aspen_client::{Client, Error, Key, KeyRange, ReadAt, Record, ScanOptions, Timestamp};
 use sha2::{Digest, Sha256};
 use snafu::ensure;
 
@@ -27,10 +27,10 @@ impl RecordsHash {
         client: &Client,
         at: Option<Timestamp>,
         progress: impl Fn(Totals),
-    ) -> Result<RecordsHash, RequestError> {
-        let options = ScanOptions { at: at.map(At::Time), ..ScanOptions::default() };
+    ) -> Result<RecordsHash, Error> {
+        let options = ScanOptions::default().at(at.map(ReadAt::Time).unwrap_or_default());
         let (mut scan, mut hash) =
-            (client.scan_stream(KeyRange::all(), options).await?, RecordsHash::default());
+            (client.scan(KeyRange::all(), options).await?, RecordsHash::default());
         while let Some(items) = scan.next_page().await? {
             let bytes = items.iter().map(|item| hash.add(&item.key, &item.record)).sum();
             progress(Totals { keys: items.len() as u64, bytes });

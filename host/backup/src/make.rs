@@ -13,11 +13,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aspen_client::{At, Client, Item, KeyRange, RequestError, ScanOptions, ShardId, Timestamp};
+use aspen_client::{
+    Client, Error, ErrorKind, Item, KeyRange, ReadAt, ScanOptions, ShardId, Timestamp,
+};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::state::LeaseImage;
-use aspen_protocol::ErrorReply;
 use futures::stream::{StreamExt, iter};
 use snafu::{ResultExt, ensure};
 
@@ -61,8 +62,9 @@ pub(crate) async fn create_with(
     fallback: Fallback,
     progress: impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
-    let cluster = client.cluster().await?.cluster;
-    let has_history = client.change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
+    let cluster = client.admin().cluster().await?.cluster;
+    let has_history =
+        client.admin().change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
     let (_lock, mut files) = (files.lock()?, files.clone());
     if let Some(begun) = Manifest::read_begun(&files)? {
         let is_same = begun.cluster == format!("{cluster:032x}");
@@ -89,9 +91,8 @@ pub(crate) async fn create_with(
 
 /// Returns true if a historical read has failed permanently. Any writer can cause this.
 fn is_history_unavailable(error: &BackupError) -> bool {
-    use RequestError::{Compacted, Refused};
     let BackupError::Request { source } = error else { return false };
-    matches!(source, Compacted { .. } | Refused { refused: ErrorReply::ValueNotKept { .. } })
+    source.kind() == ErrorKind::Compacted
 }
 
 /// Saves the catalog as of the time of the manifest.
@@ -121,8 +122,8 @@ async fn finish_from_view(
     rate: Option<u64>,
     progress: &impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let mut scan = client.scan_stream(KeyRange::all(), options).await?;
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut scan = client.scan(KeyRange::all(), options).await?;
     copy_catalog(client, files, &mut manifest, false).await?;
     // A view lasts only minutes, so it is not throttled unless the operator asks for it.
     let (throttle, router) = (Throttle::new(client, rate.or(Some(u64::MAX))), *client.router());
@@ -201,7 +202,7 @@ async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest
     let mut time = Timestamp::default();
     for round in 0..2 {
         for shard in router.all() {
-            let (now, of_shard) = client.leases(shard, LeaseId::NONE).await?;
+            let (now, of_shard) = client.leases().list(shard, LeaseId::NONE).await?;
             time = if round == 0 { time.max(now) } else { time };
             let known = leases.entry(shard).or_default();
             known.extend(of_shard.into_iter().map(|lease| (lease.lease, lease)));
@@ -229,8 +230,8 @@ async fn copy(
     stop: &AtomicBool,
     progress: &impl Fn(Totals),
 ) -> Result<Option<(u16, ShardContent)>, BackupError> {
-    let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
-    let mut scan = client.scan_shard(ShardId::new(shard), options).await?;
+    let options = ScanOptions::default().at(ReadAt::Time(time));
+    let mut scan = client.admin().scan_shard(ShardId::new(shard), options).await?;
     let mut copy = ShardCopy::new(files, shard);
     while let Some(items) = scan.next_page().await? {
         if stop.load(Ordering::Relaxed) {
@@ -284,5 +285,7 @@ pub async fn in_background<T: Send + 'static>(
         return work();
     }
     // The thread panics only if there is a bug.
-    tokio::task::spawn_blocking(work).await.map_err(|_| RequestError::Protocol)?
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| Error::new(ErrorKind::Internal, "background task panicked"))?
 }

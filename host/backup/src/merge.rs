@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use aspen_client::{Error, ErrorKind};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::Image;
 use aspen_core::entry::RestoredPart;
@@ -334,7 +335,7 @@ impl Reader {
         if (self.sink)(shard, part) {
             Ok(())
         } else {
-            Err(aspen_client::RequestError::Protocol.into())
+            Err(Error::new(ErrorKind::Internal, "restore stopped unexpectedly").into())
         }
     }
 }

@@ -121,6 +121,6 @@ fn unreadable(files: &Files) -> impl Fn(HostError) -> BackupError {
     move |error| BackupError::Io {
         what: "read the state in",
         path: files.directory().into(),
-        source: std::io::Error::other(aspen_client::text_of(&error)),
+        source: std::io::Error::other(aspen_core::error_text::text_of(&error)),
     }
 }

@@ -69,7 +69,7 @@ impl<'a> Throttle<'a> {
         } else if progress.slice_started.elapsed() >= TURN && self.begun.elapsed() < YIELDS_FOR {
             let sample = self
                 .client
-                .mark(KeyRange::all())
+                .watermark(KeyRange::all())
                 .await
                 .ok()
                 .map(|mark| (mark.time, mark.commits()));

@@ -6,8 +6,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use aspen_client::text_of;
 use aspen_core::codec::FORMAT_REMEDY;
+use aspen_core::error_text::text_of;
 use aspen_store::StoreError;
 use snafu::Snafu;
 
@@ -103,7 +103,7 @@ pub enum NodeError {
     Sources { reason: String },
     /// The embedded store did not become ready.
     #[snafu(display("the embedded store is not responding"))]
-    NotReady { source: aspen_client::ConnectError },
+    NotReady { source: aspen_client::Error },
     /// The combination of nodes and replicas is invalid.
     #[snafu(display("{source}"))]
     Placement { source: aspen_core::placement::PlacementError },

@@ -105,7 +105,7 @@ async fn status_reports_a_clock_that_is_an_hour_off() {
     let store = crate::open(directory.path()).await.unwrap();
     let (client, clock) = (store.client(), store.node().local().clock());
     client.put("k", "v").await.unwrap();
-    let ahead_ms = async || client.status().await.remove(0).1.unwrap().clock_ahead_ms;
+    let ahead_ms = async || client.admin().status().await.remove(0).1.unwrap().clock_ahead_ms;
     assert_eq!(ahead_ms().await, 0);
     for peers_ahead_ms in [-3_600_000, 3_600_000] {
         let mut reported = None;
@@ -129,7 +129,7 @@ async fn first_access_list_removes_the_mark_that_there_is_none() {
     let role = aspen_core::ids::Name::new("app").unwrap();
     let permissions = ["read".parse().unwrap()].into();
     let change = aspen_client::AccessChange::SetRole { role, permissions };
-    store.client().change_access(change).await.unwrap();
+    store.client().admin().change_access(change).await.unwrap();
     assert!(!mark.exists());
     store.close().await;
 }
@@ -174,8 +174,9 @@ async fn cluster_has_a_bounded_number_of_budgets() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
     let (client, units) = (store.client(), std::num::NonZeroU32::new(100));
-    let set =
-        async |number| client.set_budget(&format!("{number}/*").parse().unwrap(), units).await;
+    let set = async |number| {
+        client.admin().set_budget(&format!("{number}/*").parse().unwrap(), units).await
+    };
     for number in 0..BUDGETS_MAX {
         set(number).await.unwrap();
     }

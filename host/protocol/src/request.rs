@@ -254,6 +254,14 @@ requests! {
 }
 
 impl Request {
+    /// Returns true if the request modifies data or configuration.
+    pub fn is_mutation(&self) -> bool {
+        use Request::*;
+        matches!(self, Write { .. } | CrossShard { .. } | CrossShardCall { .. })
+            || matches!(self, Place(_) | Join { .. } | SwitchProfile { .. })
+            || matches!(self, ChangeAccess(_) | SetBudget { .. } | AddSignature { .. })
+    }
+
     /// Returns the call that the request makes or schedules.
     pub fn call(&self) -> Option<&Call> {
         match self {

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_client::{Client, Options, RequestError};
+use aspen_client::{Client, Error, Options};
 use aspen_core::ids::NodeId;
 use aspen_net::{PeerAddr, Secret, Ticket};
 use aspen_node::{Directory, Identity, ShardedRaftNode, Timing, secret_file};
@@ -153,14 +153,14 @@ async fn become_member(
 ) -> Result<(), ServerError> {
     // The secret that admits the node is not kept: it would outlast the node's removal.
     let (secret, operator) = (bound.directory().secret()?, Secret::generate());
-    let added = client.join_node(&bound.address(), &secret, operator.public()).await;
-    if !matches!(added, Err(RequestError::Refused { .. })) {
+    let added = client.admin().join_node(&bound.address(), &secret, operator.public()).await;
+    if !added.as_ref().is_err_and(|error| error.reply().is_some()) {
         // The cluster may know the key from now on: another attempt must have the same.
         bound.directory().keep();
     }
     let (node, clients) = added.context(JoinSnafu)?;
     let is_in = |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
-    let info = client.settle(is_in).await.context(JoinSnafu)?;
+    let info = client.admin().wait_for_placement(is_in).await.context(JoinSnafu)?;
     let mut identity = bound.identity(info.cluster, node, info.shards);
     let nodes = info.placement.nodes.values();
     let members = nodes.filter_map(|node| node.address.parse().ok());
@@ -216,10 +216,10 @@ async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
 }
 
 /// Waits until the node has its assigned replicas. They arrive whether or not anyone waits.
-pub async fn wait_for_replicas(ticket: &Ticket, node: NodeId) -> Result<(), RequestError> {
-    let options = Options { limit: JOIN_LIMIT, ..Options::default() };
+pub async fn wait_for_replicas(ticket: &Ticket, node: NodeId) -> Result<(), Error> {
+    let options = Options::default().timeout(JOIN_LIMIT);
     let Ok(client) = Client::connect_with(ticket, options).await else { return Ok(()) };
-    let arrived = client.settle(|info| info.placement.has_arrived(node)).await;
+    let arrived = client.admin().wait_for_placement(|info| info.placement.has_arrived(node)).await;
     client.close().await;
     arrived.map(|_| ())
 }

@@ -15,7 +15,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_client::{Client, ConnectError, Options, RequestError};
+use aspen_client::{Client, ErrorKind, Options};
 use aspen_core::ids::NodeId;
 use aspen_net::limits::TICKET_NODES_MAX;
 use aspen_net::{PeerAddr, Ticket};
@@ -87,15 +87,15 @@ pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
     others.truncate(TICKET_NODES_MAX);
     let asked = Ticket::new(identity.cluster, others, ticket.secret().cloned());
     let Ok(asked) = asked else { return false };
-    let options = Options { limit: PROBE_TIMEOUT, attempt: PROBE_TIMEOUT };
+    let options = Options::default().timeout(PROBE_TIMEOUT).attempt_timeout(PROBE_TIMEOUT);
     let client = match Client::connect_with(&asked, options).await {
         Ok(client) => client,
-        Err(ConnectError::Request { source: RequestError::Denied { reason } }) => {
-            return reason.contains(&removal_notice(identity.node));
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            return error.to_string().contains(&removal_notice(identity.node));
         }
         Err(_) => return false,
     };
-    let info = client.cluster().await;
+    let info = client.admin().cluster().await;
     client.close().await;
     info.is_ok_and(|info| info.placement.has_removed(identity.node))
 }

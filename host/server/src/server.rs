@@ -60,10 +60,10 @@ pub enum ServerError {
     Ticket { source: aspen_net::TicketError },
     /// The cluster to join cannot be reached.
     #[snafu(display("cannot join: {source}"), context(false))]
-    Connect { source: aspen_client::ConnectError },
+    Connect { source: aspen_client::Error },
     /// The cluster rejected the join request.
     #[snafu(display("cannot join: {source}"))]
-    Join { source: aspen_client::RequestError },
+    Join { source: aspen_client::Error },
     /// The directory does not match the options.
     #[snafu(display("{reason}"))]
     Mismatch { reason: String },

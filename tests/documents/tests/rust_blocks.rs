@@ -37,13 +37,13 @@ async fn documents_rust_blocks_run_as_printed() {
     let guests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/new-guests");
     let options = BuildOptions { target_dir: Some(guests), ..BuildOptions::default() };
     let counter = build(Path::new("counter"), &options).unwrap();
-    client.upload("counter", counter.component).await.unwrap();
+    client.functions().upload("counter", counter.component).await.unwrap();
     let program = tokio::task::spawn_blocking(|| pages::readme::run().map_err(|e| e.to_string()));
     program.await.unwrap().unwrap();
 
     pages::client::run().await.unwrap();
 
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     let bank = Bank::new(client.clone());
     for account in ["{berlin}/ada", "{berlin}/ben", "{rome}/eve"] {
         bank.open(account, 100).key(account).await.unwrap();

@@ -177,7 +177,7 @@ impl SimCluster {
             let transport = SimTransport::bind(address, network, trace).await;
             let transport = transport.expect("the address is free");
             loop {
-                match Client::over(transport.clone(), nodes.clone(), options).await {
+                match Client::with_transport(transport.clone(), nodes.clone(), options).await {
                     Ok(client) => return work(client).await,
                     Err(_) => sleep(Duration::from_millis(100)).await,
                 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, RequestError};
+use aspen_client::{Client, Error};
 use aspen_server::health::Observation;
 use madsim::time::{Instant, sleep};
 
@@ -36,8 +36,8 @@ pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: 
     sleep(Duration::from_secs(2)).await;
     assert!(!problems(client).await.is_empty(), "health: all is well without n{lost}");
 
-    let (address, never) = (node_address(spare), |_: &RequestError| false);
-    let new = until_done("adding a node", || client.add_node(&address), never).await;
+    let (address, never) = (node_address(spare), |_: &Error| false);
+    let new = until_done("adding a node", || client.admin().add_node(&address), never).await;
     let new = new.expect("only a removal can be done before");
     let info =
         until_settled("a new node", client, |it| it.placement.nodes.contains_key(&new)).await;
@@ -46,7 +46,7 @@ pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: 
     cluster.restart(spare);
     pause(6_000).await;
     if rand::random() {
-        until_done("removing a node", || client.remove_node(old), never).await;
+        until_done("removing a node", || client.admin().remove_node(old), never).await;
         pause(2_000).await;
     }
     trace.event(format_args!("n{spare}, its replacement, is lost"));

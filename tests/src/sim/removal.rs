@@ -11,7 +11,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aspen_client::{AccessChange, Client, Options, RequestError, stale};
+use aspen_client::{AccessChange, Client, Error, Options, ReadAt};
 use aspen_core::ids::{Caller, Name};
 use madsim::time::{Instant, sleep, timeout};
 
@@ -64,7 +64,7 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
     let put = async || client.put(KEY, "value").await.map_err(|_| ());
     while put().await.is_err() {}
     let key = Caller::new(*client_key(GUEST).as_bytes());
-    let (_, list) = super::site::insist(|| client.access()).await;
+    let (_, list) = super::site::insist(|| client.admin().access()).await;
     let initial_admin = list.find(key).expect("the first list has all clients").clone();
     change(client, AccessChange::RemovePrincipal { principal: initial_admin }).await;
     let back = AccessChange::SetPrincipal {
@@ -76,7 +76,9 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
     };
     change(client, back.clone()).await;
     let state = Arc::new(Mutex::new(Guest::default()));
-    let options = Options { limit: Duration::from_secs(2), attempt: Duration::from_millis(300) };
+    let options = Options::default()
+        .timeout(Duration::from_secs(2))
+        .attempt_timeout(Duration::from_millis(300));
     let of_guest = state.clone();
     let reads = cluster.run_client(GUEST, options, |client| read(client, of_guest));
     for _ in 0..ROUNDS {
@@ -98,8 +100,13 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
 }
 
 async fn change(client: &Client, change: AccessChange) {
-    let none = |_: &RequestError| false;
-    until_done("a change of the access list", || client.change_access(change.clone()), none).await;
+    let none = |_: &Error| false;
+    until_done(
+        "a change of the access list",
+        || client.admin().change_access(change.clone()),
+        none,
+    )
+    .await;
 }
 
 fn cut_off(cluster: &SimCluster, number: u8, is_cut: bool) {
@@ -113,7 +120,7 @@ fn cut_off(cluster: &SimCluster, number: u8, is_cut: bool) {
 async fn read(client: Client, state: Arc<Mutex<Guest>>) {
     while !lock(&state).is_over {
         let begun = Instant::now();
-        let read = client.read([KEY], stale(AGE_MAX)).await;
+        let read = client.get_many([KEY], ReadAt::Stale(AGE_MAX)).await;
         if read.is_ok() {
             lock(&state).note_served(begun);
         }

@@ -102,7 +102,7 @@ const LOSS_HEALED_MAX: f64 = 0.05;
 /// Returns a client with a long timeout, for the harness's own requests.
 async fn lend_client(cluster: &SimCluster, attempt: Duration) -> Client {
     let (sender, receiver) = oneshot::channel();
-    let options = Options { limit: PATIENCE, attempt };
+    let options = Options::default().timeout(PATIENCE).attempt_timeout(attempt);
     cluster.run_client(CLIENTS, options, |client| async move {
         // This cannot fail, because the caller is waiting.
         let _ = sender.send(client);

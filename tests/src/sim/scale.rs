@@ -87,8 +87,8 @@ pub async fn measure(
     }
     let (done, counter) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let each = CLIENTS * usize::from(shards) / usize::from(MACHINES);
-    let Options { limit, attempt } = Options::default();
-    let options = Options { limit: limit * 100, attempt: attempt * 100 };
+    let Options { timeout: limit, attempt_timeout: attempt, .. } = Options::default();
+    let options = Options::default().timeout(limit * 100).attempt_timeout(attempt * 100);
     for machine in 1..=MACHINES {
         let (done, counter) = (done.clone(), counter.clone());
         cluster.run_client(machine, options, move |client: Client| async move {

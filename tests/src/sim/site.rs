@@ -104,10 +104,16 @@ impl<'a> Site<'a> {
         // Allow for a healthy clock's error, the tolerance for entries, and half a clock probe's
         // round trip.
         let ahead_ms_max = self.plan.clock_off_ms(0) + drift + 1_000 + 500;
-        self.cluster.run_client(number, Options { limit, attempt }, move |client| async move {
+        let options = Options::default().timeout(limit).attempt_timeout(attempt);
+        self.cluster.run_client(number, options, move |client| async move {
             work(Worker { number, client, trace, is_steady, ahead_ms_max, until, pause }).await
         })
     }
+}
+
+/// Returns true for the errors that injected faults are allowed to cause.
+pub fn is_outage(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown)
 }
 
 /// Retries an essential request until it succeeds.

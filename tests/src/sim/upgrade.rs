@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, RequestError};
+use aspen_client::Client;
 use aspen_core::ids::ProfileId;
 use aspen_functions::injected::NEXT_PROFILE;
 use aspen_protocol::ErrorReply;
@@ -27,7 +27,7 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
         replace(cluster, number, true, trace).await;
         liveness::check(client, cluster.shards).await;
     }
-    insist(|| client.switch_profile(NEXT_PROFILE)).await;
+    insist(|| client.admin().switch_profile(NEXT_PROFILE)).await;
     trace.event(format_args!("functions run with {NEXT_PROFILE}"));
     let all = || (1..=machines).flat_map(|number| cluster.replicas(number));
     until("every replica follows", || all().all(|replica| replica.profile == NEXT_PROFILE)).await;
@@ -58,13 +58,14 @@ async fn replace(cluster: &SimCluster, number: u8, is_newer: bool, trace: &Trace
 /// Checks that the switch is rejected because a node is unreachable or does not support the
 /// profile.
 async fn refused(client: &Client) {
-    match client.switch_profile(NEXT_PROFILE).await {
-        Err(RequestError::Refused { refused: ErrorReply::Invalid { .. } }) => {}
+    match client.admin().switch_profile(NEXT_PROFILE).await {
+        Err(error) if matches!(error.reply(), Some(ErrorReply::Invalid { .. })) => {}
         // A node is still starting.
-        Err(RequestError::Unreachable { .. }) => {}
+        Err(error)
+            if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown) => {}
         other => panic!("upgrade: nodes that do not know a profile were switched to it: {other:?}"),
     }
-    let Ok(mut profiles) = client.profiles().await else { return };
+    let Ok(mut profiles) = client.admin().profiles().await else { return };
     let Some(present) = profiles.present.pop() else { return };
     assert_eq!(present, ProfileId::FIRST, "upgrade: switched too early");
 }

@@ -9,7 +9,7 @@
 use aspen_client::typed;
 
 /// Bank accounts with atomic transfers. All amounts are in cents.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Bank {
     component: typed::Component,
 }
@@ -27,7 +27,7 @@ impl Bank {
     }
 
     /// Asks the cluster whether the component has the functions that this was made for.
-    pub async fn check(&self) -> Result<(), typed::CheckError> {
+    pub async fn check(&self) -> Result<(), aspen_client::Error> {
         self.component.check(SIGNATURES).await
     }
 

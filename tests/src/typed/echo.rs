@@ -9,7 +9,7 @@
 use aspen_client::typed;
 
 /// Echoes its arguments, with one function for each supported WIT type.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Echo {
     component: typed::Component,
 }
@@ -27,7 +27,7 @@ impl Echo {
     }
 
     /// Asks the cluster whether the component has the functions that this was made for.
-    pub async fn check(&self) -> Result<(), typed::CheckError> {
+    pub async fn check(&self) -> Result<(), aspen_client::Error> {
         self.component.check(SIGNATURES).await
     }
 

@@ -13,7 +13,7 @@ use aspen_client::typed;
 pub const COMPONENT: &str =
     "sha256:626d0ce33ca550dc06351c3ea7b698be557ff5d35bf25edc44221b561838594c";
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Shop {
     component: typed::Component,
 }
@@ -31,7 +31,7 @@ impl Shop {
     }
 
     /// Asks the cluster whether the component has the functions that this was made for.
-    pub async fn check(&self) -> Result<(), typed::CheckError> {
+    pub async fn check(&self) -> Result<(), aspen_client::Error> {
         self.component.check(SIGNATURES).await
     }
 

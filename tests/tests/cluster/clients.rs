@@ -183,12 +183,12 @@ async fn connect(server: &Server, secret: &Secret) -> Client {
 /// Returns a new key with restricted permissions.
 async fn let_in(admin: &Client) -> Secret {
     let role = AccessChange::SetRole { role: name("app"), permissions: permissions().into() };
-    admin.change_access(role).await.unwrap();
+    admin.admin().change_access(role).await.unwrap();
     let secret = Secret::generate();
     let (principal, key) = (name("app"), Some(Caller::new(*secret.public().as_bytes())));
     let roles = vec![name("app")];
     let add = AccessChange::SetPrincipal { principal, key, roles, lasts_ms: None, budget: None };
-    admin.change_access(add).await.unwrap();
+    admin.admin().change_access(add).await.unwrap();
     secret
 }
 

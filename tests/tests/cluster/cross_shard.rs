@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_client::{
-    CallError, Client, GuestFault, KeyRange, OperationResult, Options, Read, Refusal, ScanOptions,
-    TransactionError, TransactionOutcome, Val, Value, WriteCommand, WriteError, WriteOp, after,
+    Client, Error, ErrorKind, GuestFault, KeyRange, OperationResult, Options, Read, Refusal,
+    ScanOptions, Val, Value, WriteCommand, WriteOp, ttl,
 };
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::Key;
@@ -59,13 +59,13 @@ async fn nothing_locked(cluster: &Cluster) {
 async fn cluster_cross_shard_commits_everywhere_or_names_every_conflict() {
     let (cluster, client) = cluster().await;
     let [a, b, c] = [0, 1, 2].map(|shard| key(shard, "k"));
-    let put = client.transaction().write(&a, "1").write(&b, "1").absent(&c);
-    let TransactionOutcome::Committed(done) = put.commit().await.unwrap() else { panic!() };
+    let put = client.transaction().put(&a, "1").put(&b, "1").expect_absent(&c);
+    let done = put.commit().await.unwrap();
     assert_eq!(done.results.len(), 2);
     let seen = client.get(&a).await.unwrap();
     client.put(&a, "2").await.unwrap();
-    let late = client.transaction().read(&a, &seen).absent(&b).write(&c, "1");
-    let TransactionOutcome::Conflict { keys, .. } = late.commit().await.unwrap() else { panic!() };
+    let late = client.transaction().expect(&a, &seen).expect_absent(&b).put(&c, "1");
+    let keys = late.commit().await.unwrap_err().conflicts().to_vec();
     let names: Vec<String> = keys.iter().map(|conflict| conflict.key.to_string()).collect();
     assert_eq!(names, [a.clone(), b.clone()]);
     assert_eq!(keys[0].record.as_ref().unwrap().value.as_bytes(), b"2");
@@ -80,7 +80,7 @@ async fn cluster_cross_shard_commits_everywhere_or_names_every_conflict() {
         otherwise: Some(vec![set(&c), Operation::Get(to_key(&a)), set(&b)]),
         return_values: false,
     };
-    let done = client.write(either).await.unwrap();
+    let done = client.commit(either).await.unwrap();
     assert!(!done.succeeded);
     let [OperationResult::Written { version: of_c }, OperationResult::Got(Some(got)), of_b] =
         &done.results[..]
@@ -90,21 +90,19 @@ async fn cluster_cross_shard_commits_everywhere_or_names_every_conflict() {
     assert_eq!((of_c.get(), got.value.as_bytes()), (1, &b"2"[..]));
     assert_eq!(*of_b, OperationResult::Written { version: aspen_core::ids::Version::new(2) });
 
-    let lease = client.grant_lease(&a, Duration::from_secs(60)).await.unwrap();
-    let on_lease = client.transaction().write_expiring(&a, "x", lease.into()).write(&b, "x");
+    let lease = client.leases().grant(&a, Duration::from_secs(60)).await.unwrap();
+    let on_lease = client.transaction().put_expiring(&a, "x", lease.into()).put(&b, "x");
     let refused = on_lease.commit().await.unwrap_err();
-    let WriteError::Refusal { refusal: Refusal::LeaseAcrossShards } = refused else {
-        panic!("{refused}")
-    };
-    let ttl = after(Duration::from_secs(60));
-    let timed = client.transaction().write_expiring(&a, "t", ttl).write(&b, "t");
-    assert!(matches!(timed.commit().await.unwrap(), TransactionOutcome::Committed(_)));
+    let Some(Refusal::LeaseAcrossShards) = refused.refusal().cloned() else { panic!("{refused}") };
+    let ttl = ttl(Duration::from_secs(60));
+    let timed = client.transaction().put_expiring(&a, "t", ttl).put(&b, "t");
+    timed.commit().await.unwrap();
     nothing_locked(&cluster).await;
     client.close().await;
     cluster.stop().await;
 }
 
-async fn balance(t: &aspen_client::Transaction, key: &str) -> Result<u64, TransactionError> {
+async fn balance(t: &aspen_client::Transaction, key: &str) -> Result<u64, Error> {
     let value = t.get(key).await?.expect("accounts are open");
     Ok(String::from_utf8_lossy(value.as_bytes()).parse().unwrap())
 }
@@ -127,8 +125,8 @@ async fn cluster_cross_shard_transfers_keep_the_sum_while_a_leader_restarts() {
                 }
                 let moved = client.transact(|t| async move {
                     let (has, had) = (balance(&t, from).await?, balance(&t, to).await?);
-                    t.set(from, (has.saturating_sub(1)).to_string());
-                    t.set(to, (had + has.min(1)).to_string());
+                    t.put(from, (has.saturating_sub(1)).to_string());
+                    t.put(to, (had + has.min(1)).to_string());
                     Ok(())
                 });
                 moved.await.unwrap();
@@ -177,15 +175,15 @@ async fn cluster_cross_shard_is_done_once_however_often_it_is_asked_for() {
     let mut took = vec![];
     for _ in 0..15 {
         let begun = tokio::time::Instant::now();
-        client.write(command()).await.unwrap();
+        client.commit(command()).await.unwrap();
         took.push(begun.elapsed());
     }
     took.sort();
     // A client with a shorter timeout retries with the same request id.
-    let options = Options { attempt: took[took.len() / 2], ..Options::default() };
-    let hasty = cluster.client_with(Options { limit: Duration::from_secs(60), ..options }).await;
+    let options = Options::default().attempt_timeout(took[took.len() / 2]);
+    let hasty = cluster.client_with(options.timeout(Duration::from_secs(60))).await;
     for n in took.len() as u64 + 1..took.len() as u64 + 30 {
-        hasty.write(command()).await.unwrap();
+        hasty.commit(command()).await.unwrap();
         for key in &keys {
             let record = client.get(key.as_bytes()).await.unwrap().unwrap();
             assert_eq!(record.version.get(), n, "{key}");
@@ -200,12 +198,12 @@ async fn cluster_cross_shard_is_done_once_however_often_it_is_asked_for() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_cross_shard_a_function_is_called_as_on_one() {
     let (cluster, client) = cluster().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     let account = |shard: u16| key(shard, "account/").trim_start_matches("account/").to_string();
     let [a, b, c] = [0, 1, 2].map(account);
     let home = |name: &str| format!("account/{name}");
     let call = async |function: &str, near: &str, args: &[Val]| {
-        client.call_across("bank", function, home(near), args).await
+        client.call_cross_shard("bank", function, home(near), args).await
     };
     for name in [&a, &b, &c] {
         call("open", name, &[name.as_str().into(), 100u64.into()]).await.unwrap();
@@ -213,32 +211,27 @@ async fn cluster_cross_shard_a_function_is_called_as_on_one() {
     let args =
         |from: &str, to: &str, cents: u64| -> [Val; 3] { [from.into(), to.into(), cents.into()] };
     let foreign = client.call("bank", "transfer", home(&a), &args(&a, &b, 1)).await.unwrap_err();
-    let CallError::Faulted { fault: GuestFault::WrongShard { key, .. }, .. } = &foreign else {
-        panic!("{foreign}")
-    };
+    let Some(GuestFault::WrongShard { key, .. }) = foreign.fault() else { panic!("{foreign}") };
     assert_eq!(key.to_string(), home(&b));
     let begun = std::time::Instant::now();
     let done = call("transfer", &c, &args(&a, &b, 30)).await.unwrap();
     let lone_call = begun.elapsed();
     assert_eq!(done.writes, 2, "whoever coordinates: its shard need not be touched");
     let poor = call("transfer", &a, &args(&a, &b, 71)).await.unwrap_err();
-    assert!(matches!(poor, CallError::Aborted { .. }), "{poor}");
+    assert!(poor.kind() == ErrorKind::FunctionError, "{poor}");
     let none = call("nothing", &a, &[]).await.unwrap_err();
-    let CallError::CallRefusal { refusal: Refusal::FunctionUnknown } = none else {
-        panic!("{none}")
-    };
+    let Some(Refusal::FunctionUnknown) = none.refusal().cloned() else { panic!("{none}") };
 
     // Concurrent calls from a retrying client are each applied once. On any machine, three
     // conflicting calls take longer than one, and responding to a duplicate takes less time.
-    let options =
-        Options { attempt: lone_call.max(Duration::from_millis(20)), ..Options::default() };
-    let hasty = cluster.client_with(Options { limit: Duration::from_secs(60), ..options }).await;
+    let options = Options::default().attempt_timeout(lone_call.max(Duration::from_millis(20)));
+    let hasty = cluster.client_with(options.timeout(Duration::from_secs(60))).await;
     let mut workers = JoinSet::new();
     for (from, to) in [(&a, &b), (&b, &c), (&c, &a)] {
         let (hasty, near, args) = (hasty.clone(), home(from), args(from, to, 1));
         workers.spawn(async move {
             for _ in 0..15 {
-                hasty.call_across("bank", "transfer", &near, &args).await.unwrap();
+                hasty.call_cross_shard("bank", "transfer", &near, &args).await.unwrap();
             }
         });
     }
@@ -269,9 +262,9 @@ async fn cluster_cross_shard_a_range_is_read_with_its_absent_keys() {
         workers.spawn(async move {
             for n in 0.. {
                 let done = client.transact(|t| async move {
-                    let found = t.scan(KeyRange::prefix("seat/"), 0).await?;
+                    let found = t.scan(KeyRange::prefix("seat/"), None).await?;
                     if found.len() < WANTED {
-                        t.set(format!("seat/{worker}-{n}"), "taken");
+                        t.put(format!("seat/{worker}-{n}"), "taken");
                     }
                     Ok(found.len())
                 });
@@ -284,7 +277,7 @@ async fn cluster_cross_shard_a_range_is_read_with_its_absent_keys() {
     while let Some(done) = workers.join_next().await {
         done.unwrap();
     }
-    let taken = client.scan(KeyRange::prefix("seat/"), ScanOptions::default()).await.unwrap();
+    let taken = client.scan_all(KeyRange::prefix("seat/"), ScanOptions::default()).await.unwrap();
     assert_eq!(taken.len(), WANTED);
     let shards: BTreeSet<ShardId> =
         taken.iter().map(|item| router().shard(item.key.as_bytes())).collect();
@@ -295,9 +288,9 @@ async fn cluster_cross_shard_a_range_is_read_with_its_absent_keys() {
     let names = &names;
     let seen = client.transact(|t| async move {
         t.delete(&names[0]);
-        t.set("seat/!", "own");
-        let some = t.scan(KeyRange::prefix("seat/"), 4).await?;
-        let all = t.scan(KeyRange::prefix("seat/"), 0).await?;
+        t.put("seat/!", "own");
+        let some = t.scan(KeyRange::prefix("seat/"), Some(4)).await?;
+        let all = t.scan(KeyRange::prefix("seat/"), None).await?;
         assert_eq!(some[..], all[..4]);
         Ok(all.into_iter().map(|(key, _)| key.to_string()).collect::<Vec<_>>())
     });
@@ -313,7 +306,7 @@ async fn cluster_cross_shard_a_range_is_read_with_its_absent_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_cross_shard_a_function_reads_a_range_of_all_shards_at_one_point_in_time() {
     let (cluster, client) = cluster().await;
-    client.upload("purchases", component("purchases")).await.unwrap();
+    client.functions().upload("purchases", component("purchases")).await.unwrap();
     let customer = |shard: u16| {
         let mut numbers = (0..).map(|n: u32| n.to_string());
         let is_there = |number: &String| {
@@ -344,7 +337,8 @@ async fn cluster_cross_shard_a_function_reads_a_range_of_all_shards_at_one_point
     let mut last = 0;
     loop {
         let is_over = buying.is_finished();
-        let all = client.call_across("purchases", "totals-of-all", "{x}", &args).await.unwrap();
+        let all =
+            client.call_cross_shard("purchases", "totals-of-all", "{x}", &args).await.unwrap();
         let cents = cents_of(&all);
         assert!(cents >= last, "it saw less than before");
         let (first, second) = (cents / 1_000, cents % 1_000);
@@ -359,7 +353,7 @@ async fn cluster_cross_shard_a_function_reads_a_range_of_all_shards_at_one_point
     // A call on one shard would return that shard's part of the sum.
     let own = client.call("purchases", "totals-of-all", "{x}", &args).await.unwrap_err();
     let spans = |fault: &GuestFault| matches!(fault, GuestFault::RangeSpansShards { .. });
-    assert!(matches!(&own, CallError::Faulted { fault, .. } if spans(fault)), "{own}");
+    assert!(own.fault().is_some_and(spans), "{own}");
     nothing_locked(&cluster).await;
     client.close().await;
     cluster.stop().await;
@@ -375,27 +369,25 @@ async fn cluster_cross_shard_refuses_what_touches_too_many() {
         keys.find(|key| router.shard(key.as_bytes()) == ShardId::new(shard)).unwrap()
     };
     let write = |shards: u16| {
-        (0..shards).fold(client.transaction(), |all, shard| all.write(of(shard), "v")).commit()
+        (0..shards).fold(client.transaction(), |all, shard| all.put(of(shard), "v")).commit()
     };
     let error = write(17).await.unwrap_err();
-    let WriteError::Refusal { refusal: Refusal::TooManyShards { shards: 17 } } = error else {
+    let Some(Refusal::TooManyShards { shards: 17 }) = error.refusal().cloned() else {
         panic!("{error}")
     };
     assert_eq!(error.to_string(), "transaction spans 17 shards; the limit is 16");
     for shard in 0..20 {
         assert_eq!(text(&client, &of(shard)).await, None, "nothing of it was done");
     }
-    assert!(matches!(write(16).await.unwrap(), TransactionOutcome::Committed(_)));
+    write(16).await.unwrap();
 
     // A range without a tag spans all shards.
-    let scan = client.transact(|t| async move { t.scan(KeyRange::prefix("k"), 1).await });
-    let TransactionError::TransactionRefusal { refusal } = scan.await.unwrap_err() else {
-        panic!()
-    };
+    let scan = client.transact(|t| async move { t.scan(KeyRange::prefix("k"), Some(1)).await });
+    let Some(refusal) = scan.await.unwrap_err().refusal().cloned() else { panic!() };
     assert_eq!(refusal, Refusal::TooManyShards { shards: 20 });
-    client.upload("purchases", component("purchases")).await.unwrap();
-    let all = client.call_across("purchases", "totals-of-all", "{x}", &[Val::from("")]).await;
-    let CallError::CallRefusal { refusal: reported } = all.unwrap_err() else { panic!() };
+    client.functions().upload("purchases", component("purchases")).await.unwrap();
+    let all = client.call_cross_shard("purchases", "totals-of-all", "{x}", &[Val::from("")]).await;
+    let Some(reported) = all.unwrap_err().refusal().cloned() else { panic!() };
     assert_eq!(reported, refusal);
     // A wrong or nonexistent shard is rejected.
     for shard in [1, 20] {
@@ -404,12 +396,10 @@ async fn cluster_cross_shard_refuses_what_touches_too_many() {
         let reads = vec![Read::Range { range, unchanged_since, shard: Some(shard) }];
         let then =
             vec![WriteOp::set(Key::try_from("k").unwrap(), Value::try_from("v").unwrap()).into()];
-        let strange = client.write(Transact { reads, then, ..Transact::default() }).await;
+        let strange = client.commit(Transact { reads, then, ..Transact::default() }).await;
         match (shard.get(), strange) {
             (1, Ok(_)) => {}
-            (20, Err(WriteError::Refusal { refusal: Refusal::WrongShard { shard: reported } })) => {
-                assert_eq!(reported, shard)
-            }
+            (20, Err(error)) => assert_eq!(error.refusal(), Some(&Refusal::WrongShard { shard })),
             (_, other) => panic!("{shard}: {other:?}"),
         }
     }

@@ -9,13 +9,13 @@ use std::hash::Hasher;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, Consistency, Ticket, stale};
+use aspen_client::{Client, Ticket};
 use aspen_core::ids::ShardId;
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use aspen_net::{IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::Timing;
-use aspen_protocol::{ErrorReply, ReplicaStatus, Request, Response};
+use aspen_protocol::{Consistency, ErrorReply, ReplicaStatus, Request, Response};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 
 const TIMING: fn() -> Timing = || Timing {
@@ -151,7 +151,9 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     .await;
 
     // The diverged replica rejects all reads and reports why.
-    for consistency in [Consistency::Linearizable, stale(PATIENCE)] {
+    for consistency in
+        [Consistency::Linearizable, Consistency::Stale { max_age_ms: PATIENCE.as_millis() as u64 }]
+    {
         let answer = ask(&cluster, 0, consistency).await;
         let Response::Error(ErrorReply::Failed { reason }) = answer else { panic!("{answer:?}") };
         assert_eq!(reason, failed);
@@ -167,7 +169,8 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     client.put("odd", "3").await.unwrap();
     fill(&client, 40).await;
     cluster.equal_digests().await;
-    let answer = ask(&cluster, 0, stale(PATIENCE)).await;
+    let answer =
+        ask(&cluster, 0, Consistency::Stale { max_age_ms: PATIENCE.as_millis() as u64 }).await;
     let Response::Records { records, .. } = answer else { panic!("{answer:?}") };
     assert_eq!(records[0].as_ref().unwrap().version.get(), 3);
     assert!(file(&cluster, 0, |name| name == "diverged").is_none(), "the mark is gone");

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use aspen_client::{
-    AUDIT_PREFIX, Client, Expectation, KeyRange, PeerAddr, Read, RequestError, Ticket,
-    TransactionOutcome, stale,
+    AUDIT_PREFIX, Client, Error, Expectation, KeyRange, PeerAddr, Read, ReadAt, Ticket,
 };
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, PlacementChange, Replicas};
@@ -38,7 +37,7 @@ async fn five_nodes(shards: u16) -> (Cluster, Client) {
 }
 
 async fn settled(client: &Client) -> ClusterInfo {
-    let all = client.settle(|info| info.placement.is_settled());
+    let all = client.admin().wait_for_placement(|info| info.placement.is_settled());
     tokio::time::timeout(PATIENCE, all).await.expect("replicas arrive").unwrap()
 }
 
@@ -104,13 +103,14 @@ async fn placement_any_node_serves_every_key_of_five() {
         let near = Client::connect(&one.to_string()).await.unwrap();
         for n in 0..40 {
             assert!(near.get(key(n)).await.unwrap().is_some(), "{} by {node}", key(n));
-            let old = near.read([key(n)], stale(Duration::from_secs(60))).await.unwrap();
+            let old =
+                near.get_many([key(n)], ReadAt::Stale(Duration::from_secs(60))).await.unwrap();
             assert!(old.records[0].is_some());
         }
         // The coordinator's leader may have no replica of the other shard.
-        let both = near.transaction().write(key(1), "2").write(key(2), "2");
-        assert!(matches!(both.commit().await.unwrap(), TransactionOutcome::Committed(_)));
-        let shard = near.leader(ShardId::new(7)).await.unwrap();
+        let both = near.transaction().put(key(1), "2").put(key(2), "2");
+        both.commit().await.unwrap();
+        let shard = near.admin().leader(ShardId::new(7)).await.unwrap();
         assert!(shard.is_some(), "whoever has no replica can find out who leads");
         near.close().await;
     }
@@ -127,17 +127,17 @@ async fn placement_replicas_move_under_load_and_nothing_fails() {
     let operator = cluster.client().await;
     for round in 0..4 {
         for shard in (0..4).map(ShardId::new) {
-            let info = operator.cluster().await.unwrap();
+            let info = operator.admin().cluster().await.unwrap();
             let placed = info.placement.replicas(shard).unwrap();
             let absent = (1..=5).map(id).find(|node| !placed.target.contains(node)).unwrap();
             // Sometimes move the leader.
-            let from = operator.leader(shard).await.unwrap().filter(|_| round % 2 == 0);
+            let from = operator.admin().leader(shard).await.unwrap().filter(|_| round % 2 == 0);
             let from = from.filter(|leader| placed.target.contains(leader));
-            operator.move_replica(shard, from, absent).await.unwrap();
+            operator.admin().move_replica(shard, from, absent).await.unwrap();
         }
         settled(&operator).await;
     }
-    operator.rebalance().await.unwrap();
+    operator.admin().rebalance().await.unwrap();
     let info = settled(&operator).await;
     stop.store(true, Ordering::Relaxed);
     let rounds = work.await.unwrap();
@@ -157,17 +157,17 @@ async fn placement_move_continues_after_its_leader_and_its_target_were_stopped()
         client.put(key(n), "1").await.unwrap();
     }
     let shard = ShardId::new(0);
-    let info = client.cluster().await.unwrap();
+    let info = client.admin().cluster().await.unwrap();
     let placed = info.placement.replicas(shard).unwrap().clone();
     let to = (1..=5).map(id).find(|node| !placed.now.contains(node)).unwrap();
     let leader = cluster.leader().await;
     // The receiver is down; then the sender stops too.
     cluster.stop_node(to.get() as usize - 1).await;
     let leads = id(leader as u64 + 1);
-    client.move_replica(shard, Some(leads), to).await.unwrap();
-    client.move_replica(shard, Some(leads), to).await.unwrap();
+    client.admin().move_replica(shard, Some(leads), to).await.unwrap();
+    client.admin().move_replica(shard, Some(leads), to).await.unwrap();
     cluster.stop_node(leader).await;
-    let info = client.cluster().await.unwrap();
+    let info = client.admin().cluster().await.unwrap();
     assert!(!info.placement.is_settled(), "it waits for the one that is not there");
     client.put(key(0), "2").await.unwrap();
     cluster.start_node(to.get() as usize - 1).await;
@@ -188,10 +188,10 @@ async fn placement_node_is_drained_before_it_goes_and_a_new_one_is_filled() {
     let stop = Arc::new(AtomicBool::new(false));
     let work = counting(client.clone(), 16, stop.clone());
     let operator = cluster.client().await;
-    operator.remove_node(id(2)).await.unwrap();
-    operator.remove_node(id(2)).await.unwrap();
+    operator.admin().remove_node(id(2)).await.unwrap();
+    operator.admin().remove_node(id(2)).await.unwrap();
     let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&id(2));
-    let gone = tokio::time::timeout(PATIENCE, operator.settle(is_gone)).await;
+    let gone = tokio::time::timeout(PATIENCE, operator.admin().wait_for_placement(is_gone)).await;
     let info = gone.expect("it goes").unwrap();
     assert!(info.placement.shards.iter().all(|shard| shard.now.len() == 3), "{info:?}");
     let leaver = cluster.servers[1].as_ref().unwrap().node().clone();
@@ -206,7 +206,7 @@ async fn placement_node_is_drained_before_it_goes_and_a_new_one_is_filled() {
     let ticket: Ticket = cluster.ticket().parse().unwrap();
     let joined = join::join(&cluster.directory(5), any, &ticket).await.unwrap();
     assert_eq!(joined.node().id(), id(6), "the number of a node that is gone does not come again");
-    operator.rebalance().await.unwrap();
+    operator.admin().rebalance().await.unwrap();
     let info = settled(&operator).await;
     let counts = info.placement.counts();
     assert!(counts[&id(6)] >= 4, "{counts:?}");
@@ -226,19 +226,22 @@ async fn placement_changes_that_would_lose_a_majority_are_refused() {
     let client = cluster.client().await;
     settled(&client).await;
     cluster.stop_node(2).await;
-    let before = client.cluster().await.unwrap();
-    let refused = client.remove_node(id(2)).await.unwrap_err().to_string();
+    let before = client.admin().cluster().await.unwrap();
+    let refused = client.admin().remove_node(id(2)).await.unwrap_err().to_string();
     let reason = "removing n2 would leave 1 of 2 replicas of s0 reachable: no quorum";
     assert!(refused.contains(reason), "{refused}");
-    let refused = client.move_replica(ShardId::new(0), Some(id(2)), id(1)).await;
+    let refused = client.admin().move_replica(ShardId::new(0), Some(id(2)), id(1)).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("s0 already has a replica on n1"), "{refused}");
-    let after = client.cluster().await.unwrap();
+    let after = client.admin().cluster().await.unwrap();
     assert_eq!((before.epoch, before.placement), (after.epoch, after.placement));
     // An unresponsive node can be removed.
-    client.remove_node(id(3)).await.unwrap();
+    client.admin().remove_node(id(3)).await.unwrap();
     let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&id(3));
-    tokio::time::timeout(PATIENCE, client.settle(is_gone)).await.expect("it goes").unwrap();
+    tokio::time::timeout(PATIENCE, client.admin().wait_for_placement(is_gone))
+        .await
+        .expect("it goes")
+        .unwrap();
     client.put("k", "v").await.unwrap();
     client.close().await;
     cluster.stop().await;
@@ -252,16 +255,22 @@ async fn placement_who_waits_for_the_map_believes_no_node_alone() {
     let client = cluster.client().await;
     settled(&client).await;
     cluster.stop_node(3).await;
-    client.remove_node(id(4)).await.unwrap();
+    client.admin().remove_node(id(4)).await.unwrap();
     let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&id(4));
-    tokio::time::timeout(PATIENCE, client.settle(is_gone)).await.expect("it goes").unwrap();
+    tokio::time::timeout(PATIENCE, client.admin().wait_for_placement(is_gone))
+        .await
+        .expect("it goes")
+        .unwrap();
     cluster.start_node(3).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
     let removed = cluster.servers[3].as_ref().unwrap().address();
     let secret = ticket.secret().cloned();
     let ticket = Ticket::new(ticket.cluster(), vec![removed], secret).unwrap();
     let misled = Client::connect(&ticket.to_string()).await.unwrap();
-    tokio::time::timeout(PATIENCE, misled.settle(is_gone)).await.expect("others know").unwrap();
+    tokio::time::timeout(PATIENCE, misled.admin().wait_for_placement(is_gone))
+        .await
+        .expect("others know")
+        .unwrap();
     misled.close().await;
     client.close().await;
     cluster.stop().await;
@@ -406,14 +415,17 @@ async fn placement_node_of_another_cluster_is_refused() {
     let (client, outsider) = (one.client().await, other.client().await);
     let address = other.servers[0].as_ref().unwrap().address();
     // Adding the node by address gives it no replicas, because it does not know this cluster.
-    let node = client.add_node(&address).await.unwrap();
+    let node = client.admin().add_node(&address).await.unwrap();
     client.put("k", "v").await.unwrap();
     outsider.put("k", "w").await.unwrap();
-    let info = client.cluster().await.unwrap();
+    let info = client.admin().cluster().await.unwrap();
     assert_eq!(info.placement.replicas(ShardId::new(0)).unwrap().now, [id(1)]);
-    client.remove_node(node).await.unwrap();
+    client.admin().remove_node(node).await.unwrap();
     let is_gone = move |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
-    tokio::time::timeout(PATIENCE, client.settle(is_gone)).await.expect("it goes").unwrap();
+    tokio::time::timeout(PATIENCE, client.admin().wait_for_placement(is_gone))
+        .await
+        .expect("it goes")
+        .unwrap();
     assert_eq!(outsider.get("k").await.unwrap().unwrap().value.as_bytes(), b"w");
     let ticket: Ticket = one.ticket().parse().unwrap();
     let text = other.ticket();
@@ -432,11 +444,11 @@ async fn placement_node_of_another_cluster_is_refused() {
 async fn placement_request_for_what_is_not_there_names_it() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
-    let refused = |error: RequestError| error.to_string();
-    assert_eq!(refused(client.remove_node(id(9)).await.unwrap_err()), "not found: node n9");
-    let moved = client.move_replica(ShardId::new(9), None, id(1)).await.unwrap_err();
+    let refused = |error: Error| error.to_string();
+    assert_eq!(refused(client.admin().remove_node(id(9)).await.unwrap_err()), "not found: node n9");
+    let moved = client.admin().move_replica(ShardId::new(9), None, id(1)).await.unwrap_err();
     assert_eq!(refused(moved), "not found: shard s9");
-    let only = refused(client.remove_node(id(1)).await.unwrap_err());
+    let only = refused(client.admin().remove_node(id(1)).await.unwrap_err());
     assert_eq!(only, "n1 is the only node and cannot be removed");
     client.close().await;
     cluster.stop().await;

@@ -66,7 +66,7 @@ async fn storage_corrupt_state_is_rebuilt_from_the_log() {
     corrupt(&state_file(&cluster));
     cluster.start_node(0).await;
     let client = cluster.client().await;
-    let all = client.scan(KeyRange::all(), ScanOptions::default()).await.unwrap();
+    let all = client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap();
     assert_eq!(all.len(), 100);
     client.close().await;
     cluster.stop().await;

@@ -143,7 +143,7 @@ async fn interrupted(stopped: &Files) -> Files {
             let client = store.client.clone();
             clients.spawn(async move {
                 for value in 1.. {
-                    if client.write(pair(n, value)).await.is_err() {
+                    if client.commit(pair(n, value)).await.is_err() {
                         return;
                     }
                 }

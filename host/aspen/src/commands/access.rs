@@ -371,7 +371,7 @@ async fn budget(
     units: Option<u32>,
     as_json: bool,
 ) -> Result<(), Failure> {
-    client.set_budget(prefix, units.and_then(NonZeroU32::new)).await?;
+    client.admin().set_budget(prefix, units.and_then(NonZeroU32::new)).await?;
     if as_json {
         say(&json!({ "prefix": prefix.to_prefix(), "budget": units }).to_string())
     } else {
@@ -435,7 +435,7 @@ fn set_principal(
 
 /// Makes a change and reports the nodes that have not applied it.
 async fn change(client: &Client, change: AccessChange) -> Result<Vec<NodeId>, Failure> {
-    let silent: Vec<NodeId> = client.change_access(change).await?;
+    let silent: Vec<NodeId> = client.admin().change_access(change).await?;
     for node in &silent {
         eprintln!(
             "aspen: warning: {node} does not answer; it serves no client before it has heard of \
@@ -463,7 +463,7 @@ async fn add(
         return Err(Failure::Refused { message });
     }
     // Do this first: a failure after the change would lose the only copy of the secret.
-    let info = client.cluster().await?;
+    let info = client.admin().cluster().await?;
     change(client, principal).await?;
     let nodes = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
     let nodes: Vec<PeerAddr> = nodes.take(TICKET_NODES_MAX).collect();

@@ -61,7 +61,7 @@ pub async fn run(client: &Client, options: &Audit, limit: Option<Duration>) -> R
 }
 
 async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
-    if client.access().await?.0 == 0 {
+    if client.admin().access().await?.0 == 0 {
         eprintln!("aspen: the audit log begins with the access list: see `aspen auth --help`");
     }
     let kinds = if options.kinds.is_empty() { &AuditKind::ALL[..] } else { &options.kinds };
@@ -94,7 +94,7 @@ async fn read_on(
     events: &mut Vec<(AuditKind, u64, AuditEvent)>,
 ) -> Result<(), Failure> {
     loop {
-        let page = client.audit(kind, *last).await?;
+        let page = client.admin().audit(kind, *last).await?;
         let Some(((first, _), (end, _))) = page.first().zip(page.last()) else { return Ok(()) };
         if let gone @ 1.. = first.saturating_sub(*last + 1) {
             eprintln!("aspen: {gone} events of kind {} are not kept any more", kind.as_str());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{At, CallReply, Client, Consistency, Key, Val, stale, wave};
+use aspen_client::{CallReply, Client, Key, ReadAt, Val, wave};
 use aspen_core::access::RunMode;
 use clap::Args;
 use serde_json::{Value as Json, json};
@@ -70,7 +70,7 @@ pub struct Query {
     pub stale: Option<Duration>,
     /// Query as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "MOMENT", conflicts_with = "stale", value_parser = at)]
-    pub at: Option<At>,
+    pub at: Option<ReadAt>,
     /// Print result, fuel and revision as JSON.
     #[arg(long)]
     pub json: bool,
@@ -85,7 +85,7 @@ pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
     let (name, args) = parse(client, RunMode::Call, name, function, args).await?;
     let key = key.as_bytes();
     let reply = match cross_shard {
-        true => client.call_across(&name, function, key, &args).await?,
+        true => client.call_cross_shard(&name, function, key, &args).await?,
         false => client.call(&name, function, key, &args).await?,
     };
     if *json {
@@ -103,13 +103,13 @@ async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
             Ok(reply) => (reply_json(reply), Json::Null),
             Err(error) => (Json::Null, json!(error.to_string())),
         };
-        let mut did = did_json(&ran.did);
+        let mut did = did_json(&ran.effects);
         did["reply"] = reply;
         did["error"] = error;
         say(&did.to_string())?;
         return ran.reply.map(|_| ()).map_err(Failure::from);
     }
-    say_did(&ran.did)?;
+    say_did(&ran.effects)?;
     let reply = ran.reply?;
     say(&format!("fuel    {}", reply.fuel.get()))?;
     reply.value.as_ref().map_or(Ok(()), |value| say(&format!("result  {}", wave::print(value))))
@@ -120,11 +120,11 @@ pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
     let Query { name, function, args, key, stale: max_age, at, json } = options;
     let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };
     let (name, args) = parse(client, mode, name, function, args).await?;
-    let consistency = max_age.map_or(Consistency::Linearizable, stale);
+    let consistency = max_age.map_or(ReadAt::Latest, ReadAt::Stale);
     let key = key.as_bytes();
     let reply = match at {
         None => client.query(&name, function, key, &args, consistency).await?,
-        Some(at) => client.query_at(&name, function, key, &args, *at).await?,
+        Some(at) => client.query(&name, function, key, &args, *at).await?,
     };
     let value = reply.value.as_ref().map(wave::text);
     if *json {

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use aspen_client::{
-    At, Cause, Change, ChangeLogStatus, ChangeSet, Client, Cut, Cuts, Image, Key, KeyRange,
-    LeaseId, RequestError, Retention, WatchFrom, WatchOptions, WatchToken,
+    Cause, Change, ChangeBatch, ChangeLogStatus, ChangeSet, Client, ErrorKind, Image, Key,
+    KeyRange, LeaseId, OrderedWatch, ReadAt, Retention, WatchFrom, WatchOptions, WatchToken,
 };
 use aspen_core::key::escape;
 use clap::Args;
@@ -99,8 +99,9 @@ fn place(text: &str) -> Result<WatchFrom, String> {
         return token.map(WatchFrom::Token).map_err(|error| error.to_string());
     }
     Ok(match at(text).map_err(|error| format!("{error}; also `start`, or a token"))? {
-        At::Time(time) => WatchFrom::Time(time),
-        At::Revision(revision) => WatchFrom::Revision(revision),
+        ReadAt::Time(time) => WatchFrom::Time(time),
+        ReadAt::Revision(revision) => WatchFrom::Revision(revision),
+        _ => WatchFrom::Now,
     })
 }
 
@@ -122,10 +123,17 @@ pub async fn watch(
     }
     let range = options.prefix.clone().unwrap_or_else(KeyRange::all);
     if options.cuts {
-        let cuts = client.watch_cuts(range, WatchOptions { from, before, keys_only }).await?;
+        let cuts = client
+            .watch_ordered(
+                range,
+                WatchOptions::default().from(from).before(before).keys_only(keys_only),
+            )
+            .await?;
         return watch_cuts(cuts, options, timeout).await;
     }
-    let mut watch = client.watch(range, WatchOptions { from, before, keys_only }).await?;
+    let mut watch = client
+        .watch(range, WatchOptions::default().from(from).before(before).keys_only(keys_only))
+        .await?;
     let end = async {
         match timeout {
             Some(timeout) => tokio_real::time::sleep(timeout).await,
@@ -136,7 +144,7 @@ pub async fn watch(
     let mut left = options.commits.unwrap_or(u64::MAX);
     while left > 0 {
         let next = tokio_real::select! {
-            next = watch.next() => next,
+            next = watch.recv() => next,
             () = tokio_real::time::sleep(IDLE), if json => {
                 say(&json!({ "next": watch.token().to_string() }).to_string())?;
                 continue;
@@ -146,7 +154,7 @@ pub async fn watch(
         };
         let set = match next {
             Ok(set) => set,
-            Err(error @ RequestError::Unreachable { .. }) => {
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
                 eprintln!("aspen: {error}; still trying");
                 continue;
             }
@@ -175,7 +183,7 @@ pub async fn watch(
 
 /// Prints cuts until Ctrl-C or until `timeout`.
 async fn watch_cuts(
-    mut cuts: Cuts,
+    mut cuts: OrderedWatch,
     options: &Watch,
     timeout: Option<Duration>,
 ) -> Result<(), Failure> {
@@ -183,12 +191,12 @@ async fn watch_cuts(
     let (mut stopped, mut end) = (pin!(stop_signal()), pin!(end));
     loop {
         let next = tokio_real::select! {
-            next = cuts.next() => next,
+            next = cuts.recv() => next,
             () = &mut stopped => return Ok(()),
             () = &mut end => return Ok(()),
         };
-        let Cut { time, sets } = match next {
-            Err(error @ RequestError::Unreachable { .. }) => {
+        let ChangeBatch { time, sets } = match next {
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
                 eprintln!("aspen: {error}; still trying");
                 continue;
             }
@@ -235,7 +243,7 @@ pub async fn versions(client: &Client, options: &Versions) -> Result<(), Failure
 
 /// Shows the retention and the extent of the change logs, or changes the retention.
 pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure> {
-    let logs = client.change_logs().await?;
+    let logs = client.admin().change_logs().await?;
     let present = logs.first().map_or_else(Retention::default, |(_, log)| log.retention);
     let logs = match (options.time, options.size) {
         (None, None) => logs,
@@ -247,8 +255,8 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
             let usual = Retention::default();
             let ms = ms.unwrap_or_else(|| stays(present.ms, usual.ms));
             let bytes = size.unwrap_or_else(|| stays(present.bytes, usual.bytes));
-            client.retain(Retention { ms, bytes }).await?;
-            client.change_logs().await?
+            client.admin().set_retention(Retention { ms, bytes }).await?;
+            client.admin().change_logs().await?
         }
     };
     for (shard, log) in &logs {

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use aspen_client::{Client, Profiles, RequestError, Timestamp};
+use aspen_client::{Client, Error, ErrorKind, Profiles, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
 use aspen_protocol::NodeMetrics;
 use serde_json::json;
@@ -40,7 +40,7 @@ const ENDS_SOON_MS: u64 = 7 * DAY_MS;
 pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let observation = observe(client).await?;
     let (diagnosis, info) = (observation.diagnosis(), &observation.info);
-    let metrics = answers(client.metrics().await)?;
+    let metrics = answers(client.admin().metrics().await)?;
     let metrics: Vec<&NodeMetrics> =
         metrics.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
     let mut problems = diagnosis.problems();
@@ -51,7 +51,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let mut advice: Vec<String> = few_nodes(info.placement.nodes.len()).into_iter().collect();
     // Without a leader, these requests would time out.
     if diagnosis.without_leader().is_empty() {
-        let (epoch, access) = client.access().await?;
+        let (epoch, access) = client.admin().access().await?;
         advice.extend(principals(epoch, &access, now()));
         advice.extend(paused(client).await);
     }
@@ -75,11 +75,11 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
 
 /// Returns lines about paused schedules and consumers.
 async fn paused(client: &Client) -> Vec<String> {
-    let schedules = client.schedules().await.map(|all| {
+    let schedules = client.functions().schedules().await.map(|all| {
         let paused = all.iter().filter(|(_, schedule)| schedule.is_paused());
         paused.map(|(name, _)| name.to_string()).collect::<Vec<String>>()
     });
-    let consumers = client.paused_consumers().await;
+    let consumers = client.admin().paused_consumers().await;
     let consumers = consumers.map(|all| all.into_iter().map(|it| it.name).collect::<Vec<String>>());
     paused_line("schedules", schedules)
         .into_iter()
@@ -87,12 +87,12 @@ async fn paused(client: &Client) -> Vec<String> {
         .collect()
 }
 
-fn paused_line(kind: &str, found: Result<Vec<String>, RequestError>) -> Option<String> {
+fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> {
     let mut paused = match found {
         Ok(paused) if paused.is_empty() => return None,
         Ok(paused) => paused,
         // The permission to observe is enough for all other checks.
-        Err(error) if error.is_denied() => return None,
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => return None,
         Err(error) => return Some(format!("paused {kind} cannot be listed: {error}")),
     };
     if paused.len() > NAMES_MAX {

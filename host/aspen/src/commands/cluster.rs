@@ -139,8 +139,8 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
         Cluster::RemoveNode { node, force, no_wait, json } => {
             let node = NodeId::new(*node);
             match force {
-                true => client.force_remove_node(node).await?,
-                false => client.remove_node(node).await?,
+                true => client.admin().force_remove_node(node).await?,
+                false => client.admin().remove_node(node).await?,
             }
             let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
             match wait(client, *no_wait, is_gone).await {
@@ -164,21 +164,21 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
         }
         Cluster::Rebalance { no_wait, json } => {
             let is_there = |info: &ClusterInfo| info.placement.is_settled();
-            client.rebalance().await?;
+            client.admin().rebalance().await?;
             wait(client, *no_wait, is_there).await?;
             // The first request skipped replicas that were already moving.
-            client.rebalance().await?;
+            client.admin().rebalance().await?;
             wait(client, *no_wait, is_there).await?;
             members(client, *json).await
         }
         Cluster::Move { shard, to, from, no_wait, json } => {
             let (shard, to) = (ShardId::new(*shard), NodeId::new(*to));
-            client.move_replica(shard, from.map(NodeId::new), to).await?;
+            client.admin().move_replica(shard, from.map(NodeId::new), to).await?;
             let is_there = |info: &ClusterInfo| {
                 info.placement.replicas(shard).is_none_or(Replicas::is_settled)
             };
             wait(client, *no_wait, is_there).await?;
-            let info = client.cluster().await?;
+            let info = client.admin().cluster().await?;
             let Some(replicas) = info.placement.replicas(shard) else { return Ok(()) };
             emit(*json, &shard_line(shard, replicas), &shard_json(shard, replicas))
         }
@@ -186,12 +186,12 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
 }
 
 async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> Result<(), Failure> {
-    let Profiles { present, newest, .. } = client.profiles().await?;
+    let Profiles { present, newest, .. } = client.admin().profiles().await?;
     let Some(profile) = wanted.or(newest) else {
         let message = "there is no profile that all nodes that answer know".into();
         return Err(Failure::Refused { message });
     };
-    client.switch_profile(profile).await?;
+    client.admin().switch_profile(profile).await?;
     let is_new = present[..] != [profile];
     let when = if is_new { "now" } else { "already" };
     let text =
@@ -204,13 +204,13 @@ async fn add(client: &Client, address: &str, as_json: bool) -> Result<(), Failur
     let address = parsed.map_err(|error| Failure::Usage {
         message: format!("{address:?} is not a node address (hex@host:port): {error}"),
     })?;
-    let node = client.add_node(&address).await?;
+    let node = client.admin().add_node(&address).await?;
     let text = format!("{address} is node {node}; start it with `aspen node --join`");
     emit(as_json, &text, &json!({ "node": node.get(), "address": address.to_string() }))
 }
 
 async fn members(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let info = client.cluster().await?;
+    let info = client.admin().cluster().await?;
     let placement = &info.placement;
     let has =
         |node: &NodeId| placement.shards.iter().filter(|shard| shard.now.contains(node)).count();
@@ -241,7 +241,7 @@ async fn members(client: &Client, as_json: bool) -> Result<(), Failure> {
 }
 
 async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure> {
-    let info = client.cluster().await?;
+    let info = client.admin().cluster().await?;
     let placement = &info.placement;
     let shards: Vec<(ShardId, &Replicas)> =
         (0..).map(ShardId::new).zip(&placement.shards).collect();
@@ -310,7 +310,7 @@ async fn wait(
         let mut last = vec![];
         loop {
             tokio_real::time::sleep(REPORT_EVERY).await;
-            let Ok(info) = client.cluster().await else { continue };
+            let Ok(info) = client.admin().cluster().await else { continue };
             let lines = progress(client, &info).await;
             for line in lines.iter().filter(|line| !last.contains(*line)) {
                 eprintln!("{:>4} s  {line}", begun.elapsed().as_secs());
@@ -319,7 +319,7 @@ async fn wait(
         }
     };
     tokio_real::select! {
-        settled = client.settle(is_there) => settled.map(|_| ()).map_err(Failure::from),
+        settled = client.admin().wait_for_placement(is_there) => settled.map(|_| ()).map_err(Failure::from),
         () = emit => Ok(()),
     }
 }
@@ -333,7 +333,7 @@ async fn progress(client: &Client, info: &ClusterInfo) -> Vec<String> {
     if moving.is_empty() {
         return vec![];
     }
-    let nodes = client.status().await;
+    let nodes = client.admin().status().await;
     let nodes: Vec<_> = nodes.into_iter().filter_map(|(_, status)| status.ok()).collect();
     let of = |shard: ShardId, node: NodeId| -> Option<&ReplicaStatus> {
         let status = nodes.iter().find(|status| status.node == node)?;

@@ -6,8 +6,7 @@
 
 use std::fmt::Write;
 
-use aspen_client::{Client, Manifest, RequestError};
-use aspen_protocol::ErrorReply;
+use aspen_client::{Client, ErrorKind, Manifest};
 use clap::Args;
 
 use crate::failure::Failure;
@@ -26,12 +25,12 @@ impl Compatibility {
         if self.allow_breaking {
             return Ok(());
         }
-        let before = match client.describe(name).await {
+        let before = match client.functions().describe(name).await {
             Ok(before) => before,
             // The name is new.
-            Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             // The upload itself reports the required permission.
-            Err(error) if error.is_denied() => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(()),
             Err(error) => return Err(error.into()),
         };
         let broken = new.breaks(&before);

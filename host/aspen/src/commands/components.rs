@@ -135,7 +135,7 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     signature.send(client, name, manifest.component).await?;
     let size = bytes.len();
     let bar = UploadBar::new(size);
-    let hash = client.upload_with(name, bytes, |progress| bar.show(progress)).await;
+    let hash = client.functions().upload_with(name, bytes, |progress| bar.show(progress)).await;
     bar.end();
     let hash = hash?;
     let text = format!("{name} is now {} ({size} bytes)", sha256(hash));
@@ -154,7 +154,7 @@ fn short(hash: ComponentHash) -> String {
 
 /// Lists the components.
 pub async fn list(client: &Client, options: &Functions) -> Result<(), Failure> {
-    let components = client.components().await?;
+    let components = client.functions().list().await?;
     for component in &components {
         let hash = component.component.to_string();
         if options.json {
@@ -204,12 +204,12 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
 pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let Alias { name, component, compatibility, signature, json } = options;
     let hash = names::hash_of(client, component).await?;
-    let manifest = client.describe(&sha256(hash)).await?;
+    let manifest = client.functions().describe(&sha256(hash)).await?;
     compatibility.check(client, name, &manifest).await?;
     signature.send(client, name, manifest.component).await?;
     match names::component(client, component).await?.name() {
-        Some(source) => client.promote(name, source.as_str(), hash, None).await?,
-        None => client.point(name, hash).await?,
+        Some(source) => client.functions().promote(name, source.as_str(), hash, None).await?,
+        None => client.functions().set_alias(name, hash).await?,
     }
     let text = format!("{name} is now {}", sha256(hash));
     emit(*json, &text, &json!({ "name": name, "component": hash.to_string() }))
@@ -233,7 +233,7 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
         };
         return Err(Failure::NotFound { message });
     };
-    client.point(name, component).await?;
+    client.functions().set_alias(name, component).await?;
     let text = format!("{name} is now {}, it was {}", sha256(component), sha256(now));
     let (component, before) = (component.to_string(), now.to_string());
     emit(*json, &text, &json!({ "name": name, "component": component, "before": before }))
@@ -249,15 +249,17 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
             let message = format!("{name} points to {} already", sha256(to));
             return Err(Failure::Refused { message });
         }
-        let manifest = client.describe(&sha256(to)).await?;
+        let manifest = client.functions().describe(&sha256(to)).await?;
         compatibility.check(client, name, &manifest).await?;
         signature.send(client, name, manifest.component).await?;
         match source.name() {
-            Some(source) => client.promote(name, source.as_str(), to, Some(percent)).await?,
-            None => client.canary(name, Some((to, percent))).await?,
+            Some(source) => {
+                client.functions().promote(name, source.as_str(), to, Some(percent)).await?
+            }
+            None => client.functions().canary(name, Some((to, percent))).await?,
         }
     } else if *off {
-        client.canary(name, None).await?;
+        client.functions().canary(name, None).await?;
     }
     let alias = names::history(client, name).await?;
     let now = alias.now().component;
@@ -276,7 +278,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
 /// Removes an alias.
 pub async fn remove(client: &Client, options: &Remove) -> Result<(), Failure> {
     let Remove { name, json } = options;
-    if !client.remove_name(name).await? {
+    if !client.functions().remove_alias(name).await? {
         let unknown = Failure::NotFound { message: format!("{name}: not found") };
         return Err(names::or_meant(client, name, unknown).await);
     }

@@ -4,8 +4,7 @@ use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_client::{Client, Options, PeerAddr, RequestError, Secret, Ticket};
-use aspen_protocol::ErrorReply;
+use aspen_client::{Client, Error, ErrorKind, Options, PeerAddr, Secret, Ticket};
 
 use crate::failure::Failure;
 use crate::txn_print::print_ms;
@@ -49,8 +48,8 @@ async fn newer_ticket(connect: &str, ticket: &Ticket) -> Ticket {
 
 /// Returns the limits of a client whose requests may take `timeout`, or the client's default.
 pub fn limits(timeout: Option<Duration>) -> Options {
-    let limit = timeout.unwrap_or(Options::default().limit);
-    Options { limit, attempt: limit.min(Options::default().attempt) }
+    let limit = timeout.unwrap_or(Options::default().timeout);
+    Options::default().timeout(limit).attempt_timeout(limit.min(Options::default().attempt_timeout))
 }
 
 /// Timeout for one poll of a repeating command, which keeps its output fresh.
@@ -107,9 +106,9 @@ pub fn read_secret(file: &Path) -> Result<Secret, Failure> {
 /// none succeeds and one denies permission, since those nodes are not unreachable.
 pub fn answers<T>(mut asked: Answers<T>) -> Result<Answers<T>, Failure> {
     let is_silent = asked.iter().all(|(_, answer)| answer.is_err());
-    let is_refusal = |error: &RequestError| match error {
-        RequestError::Refused { refused: ErrorReply::OverBudget { .. } } => true,
-        error => is_silent && error.is_denied(),
+    let is_refusal = |error: &Error| match error.kind() {
+        ErrorKind::ResourceExhausted => true,
+        kind => is_silent && kind == ErrorKind::PermissionDenied,
     };
     let refused = asked.iter().position(|(_, answer)| answer.as_ref().is_err_and(is_refusal));
     if let Some(at) = refused {
@@ -119,4 +118,4 @@ pub fn answers<T>(mut asked: Answers<T>) -> Result<Answers<T>, Failure> {
 }
 
 /// Each node's address and response.
-pub type Answers<T> = Vec<(PeerAddr, Result<T, RequestError>)>;
+pub type Answers<T> = Vec<(PeerAddr, Result<T, Error>)>;

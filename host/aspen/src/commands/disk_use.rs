@@ -22,7 +22,7 @@ pub async fn print(
     name: impl Fn(&PeerAddr) -> Option<NodeId>,
 ) -> Result<(), Failure> {
     say("\ndisk          log  of at most       file     states      files  snapshots")?;
-    for (node, disk) in client.disk_use().await {
+    for (node, disk) in client.admin().disk_usage().await {
         // The status output already lists unreachable nodes.
         let (Some(node), Ok(disk)) = (name(&node), disk) else { continue };
         let DiskUse { log, log_max, log_file, states, state_files, snapshots } = disk;
@@ -42,7 +42,7 @@ pub async fn print(
 
 /// Prints the same as JSON.
 pub async fn print_json(client: &Client) -> Result<(), Failure> {
-    let asked = answers(client.disk_use().await)?;
+    let asked = answers(client.admin().disk_usage().await)?;
     let nodes = asked.iter().map(|(address, disk)| match disk {
         Ok(disk) => json!({
             "address": address.to_string(),

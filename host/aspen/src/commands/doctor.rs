@@ -108,7 +108,7 @@ fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
 }
 
 fn refused(error: &NodeError) -> Failure {
-    let message = aspen_client::text_of(error);
+    let message = aspen_core::error_text::text_of(error);
     match error {
         NodeError::Directory { source: DirectoryError::InUse { path } } => {
             let remedy =

@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use aspen_client::{Timestamp, text_of};
+use aspen_client::Timestamp;
+use aspen_core::error_text::text_of;
 use aspen_functions::WasmFunctions;
 use aspen_node::{DoubtKind, LogEnd, Recovered, RecoveredShard, RecoverySource, recover};
 use clap::Args;

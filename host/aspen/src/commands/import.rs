@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Expectation, Key, Read as Expected, Transact, Value, WriteError, WriteOp,
+    Client, Error, ErrorKind, Expectation, Key, Read as Expected, Transact, Value, WriteOp,
 };
 use aspen_core::limits::{
     REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
@@ -267,18 +267,18 @@ async fn write(
     client: &Client,
     mut keys: BTreeMap<Key, Value>,
     if_absent: bool,
-) -> Result<u64, WriteError> {
+) -> Result<u64, Error> {
     while !keys.is_empty() {
         let absent = keys
             .keys()
             .filter(|_| if_absent)
             .map(|key| Expected::key(key.clone(), Expectation::Absent));
         let sets = keys.iter().map(|(key, value)| WriteOp::set(key.clone(), value.clone()));
-        match client.write(Transact { reads: absent.collect(), ..Transact::writes(sets) }).await {
+        match client.commit(Transact { reads: absent.collect(), ..Transact::writes(sets) }).await {
             Ok(_) => break,
             // A conflict names at least one key that exists.
-            Err(WriteError::Conflict { conflicts, .. }) => {
-                conflicts.iter().for_each(|it| drop(keys.remove(&it.key)))
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                error.conflicts().iter().for_each(|it| drop(keys.remove(&it.key)))
             }
             Err(error) => return Err(error),
         }

@@ -4,8 +4,8 @@ use std::io::{IsTerminal, Read};
 use std::time::Duration;
 
 use aspen_client::{
-    At, Client, Consistency, Expiry, Item, Key, KeyRange, LeaseId, Record, ScanOptions, ScanToken,
-    WriteReply, stale,
+    Client, Expiry, Item, Key, KeyRange, LeaseId, ReadAt, Record, ScanOptions, ScanToken,
+    WriteReply,
 };
 use aspen_core::key::escape;
 use clap::Args;
@@ -57,7 +57,7 @@ pub struct Get {
     pub stale: Option<Duration>,
     /// Read as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "MOMENT", conflicts_with = "stale", value_parser = at)]
-    pub at: Option<At>,
+    pub at: Option<ReadAt>,
     /// Print value, version, revisions and lease as JSON.
     #[arg(long)]
     pub json: bool,
@@ -116,7 +116,7 @@ pub struct Scan {
     /// Read all shards as of a past time without blocking writes: 10m (ago), 2030-01-31T08:00:00Z,
     /// or r42 (revision 42; the prefix must contain a complete {tag}).
     #[arg(long, value_name = "MOMENT", conflicts_with_all = ["stale", "consistent"], value_parser = at)]
-    pub at: Option<At>,
+    pub at: Option<ReadAt>,
     /// Resume an earlier scan; the token includes its prefix and direction.
     #[arg(long, conflicts_with_all = ["prefix", "reverse"])]
     pub token: Option<String>,
@@ -141,7 +141,7 @@ pub struct Export {
     pub prefix: KeyRange,
     /// Export as of this time: 10m (ago) or 2030-01-31T08:00:00Z [default: now]
     #[arg(long, value_name = "MOMENT", value_parser = at)]
-    pub at: Option<At>,
+    pub at: Option<ReadAt>,
     /// Print a table in CSV (RFC 4180). Keys and values must be text.
     #[arg(long)]
     pub csv: bool,
@@ -166,7 +166,7 @@ pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
             message: format!("cannot read the value: {error}"),
         })?;
     }
-    let expiry = ttl.map(aspen_client::after).or(lease.map(Expiry::Lease)).unwrap_or_default();
+    let expiry = ttl.map(aspen_client::ttl).or(lease.map(Expiry::Lease)).unwrap_or_default();
     let written = client.put_expiring(key.as_bytes(), bytes, expiry).await?;
     report_written(*json, "", key, &written)
 }
@@ -186,12 +186,16 @@ fn report_written(
 /// Prints a value.
 pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
     let Get { key, raw, stale: max_age, at, json } = options;
-    let consistency = max_age.map_or(Consistency::Linearizable, stale);
+    let consistency = max_age.map_or(ReadAt::Latest, ReadAt::Stale);
     let record = match at {
         Some(at) => client.get_at(key.as_bytes(), *at).await?,
-        None => {
-            client.read([key.as_bytes()], consistency).await?.records.into_iter().next().flatten()
-        }
+        None => client
+            .get_many([key.as_bytes()], consistency)
+            .await?
+            .records
+            .into_iter()
+            .next()
+            .flatten(),
     };
     let Some(record) = record else {
         let then = if at.is_some() { " at that moment" } else { "" };
@@ -232,7 +236,7 @@ fn max_age(text: &str) -> Result<Duration, String> {
 
 /// Prints what a deletion of a range would remove.
 async fn count_range(client: &Client, range: KeyRange, as_json: bool) -> Result<(), Failure> {
-    let mut scan = client.scan_stream(range, ScanOptions::default()).await?;
+    let mut scan = client.scan(range, ScanOptions::default()).await?;
     let (mut keys, mut bytes) = (0, 0);
     while let Some(items) = scan.next_page().await? {
         for Item { key, record } in items {
@@ -287,11 +291,12 @@ impl Drop for InterruptionNotice<'_> {
 /// Streams entries until the limit is reached, the range ends or the output is closed.
 pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     let Scan { limit, reverse, keys_only, consistent: snapshot, at, .. } = *options;
-    let consistency = options.stale.map_or(Consistency::Linearizable, stale);
-    let scan = ScanOptions { reverse, keys_only, limit, consistency, snapshot, at };
+    let at = at.or(snapshot.then_some(ReadAt::Snapshot)).or(options.stale.map(ReadAt::Stale));
+    let scan = ScanOptions::default().reverse(reverse).keys_only(keys_only);
+    let scan = scan.limit((limit > 0).then_some(limit)).at(at.unwrap_or_default());
     let mut scan = match options.token.as_deref().map(read_token).transpose()? {
-        Some(token) => client.scan_stream_on(&token, scan).await?,
-        None => client.scan_stream(options.prefix.clone(), scan).await?,
+        Some(token) => client.resume_scan(&token, scan).await?,
+        None => client.scan(options.prefix.clone(), scan).await?,
     };
     // Print the header with the first rows, so that an earlier error produces no output.
     let mut names = options.csv.then(|| table_line(&COLUMNS.map(String::from)));

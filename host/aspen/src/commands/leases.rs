@@ -49,21 +49,21 @@ pub struct NamedLease {
 pub async fn run(client: &Client, command: &Lease) -> Result<(), Failure> {
     match command {
         Lease::Grant { ttl, key, json } => {
-            let lease = client.grant_lease(key.as_bytes(), *ttl).await?;
+            let lease = client.leases().grant(key.as_bytes(), *ttl).await?;
             let answer = json!({ "lease": lease.id.to_string(), "shard": lease.shard.get() });
             let text = format!("lease {}", lease.id);
             say(&if *json { answer.to_string() } else { text })
         }
         Lease::Keepalive(named) => {
             let lease = find(named)?;
-            let due = client.keep_alive(lease).await?;
+            let due = client.leases().keep_alive(lease).await?;
             let answer = json!({ "lease": lease.id.to_string(), "due_ms": due.get() });
             let text = format!("lease {} is due at {}", lease.id, time(due));
             say(&if named.json { answer.to_string() } else { text })
         }
         Lease::Revoke(named) => {
             let lease = find(named)?;
-            let keys = client.revoke_lease(lease).await?;
+            let keys = client.leases().revoke(lease).await?;
             let answer = json!({ "lease": lease.id.to_string(), "keys_removed": keys });
             let text = format!("lease {} is over, removed {keys} keys", lease.id);
             say(&if named.json { answer.to_string() } else { text })
@@ -74,7 +74,7 @@ pub async fn run(client: &Client, command: &Lease) -> Result<(), Failure> {
 
 async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
     let lease = find(named)?;
-    let Some(info) = client.lease(lease).await? else {
+    let Some(info) = client.leases().get(lease).await? else {
         return Err(Failure::NotFound { message: format!("lease {}: not found", lease.id) });
     };
     if named.json {

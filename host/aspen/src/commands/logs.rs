@@ -53,7 +53,7 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
         None => None,
     };
     loop {
-        let notes = client.logs(named.as_deref(), &mut position).await?;
+        let notes = client.functions().logs(named.as_deref(), &mut position).await?;
         // A removed alias may still have log records. If there are none, the alias must exist.
         if let (Some(name), true, true) = (name, notes.is_empty(), most == *calls) {
             names::hash_of(client, name).await?;
@@ -100,13 +100,13 @@ fn note_json(note: &CallNote) -> Json {
 
 /// Prints statistics for each function.
 pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure> {
-    let all = client.statistics().await?;
+    let all = client.functions().statistics().await?;
     let of = match &options.name {
         Some(component) => Some(names::hash_of(client, component).await?),
         None => None,
     };
     let mut names: BTreeMap<ComponentHash, Vec<Name>> = BTreeMap::new();
-    for known in client.components().await? {
+    for known in client.functions().list().await? {
         let canary = known.canary.map(|(canary, _)| canary);
         for component in canary.into_iter().chain([known.component]) {
             names.entry(component).or_default().push(known.name.clone());

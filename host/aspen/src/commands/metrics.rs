@@ -28,7 +28,7 @@ pub struct Metrics {
 /// Prints metrics from all reachable nodes.
 pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
     let mut nodes = vec![];
-    for (node, metrics) in answers(client.metrics().await)? {
+    for (node, metrics) in answers(client.admin().metrics().await)? {
         match metrics {
             Ok(metrics) => nodes.push(metrics),
             Err(error) => eprintln!("aspen: warning: {} does not answer: {error}", node.addr),

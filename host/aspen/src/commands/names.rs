@@ -3,9 +3,7 @@
 //! Guarantees that the error for an unknown name suggests a close match or lists existing names,
 //! and that a hash prefix is accepted wherever a component is expected.
 
-use aspen_client::{
-    Alias, Client, ComponentHash, ComponentRef, Manifest, Permission, RequestError,
-};
+use aspen_client::{Alias, Client, ComponentHash, ComponentRef, Error, Manifest, Permission};
 use aspen_core::access::RunMode;
 use aspen_core::key::Pattern;
 use aspen_protocol::ErrorReply;
@@ -42,8 +40,8 @@ pub async fn component(client: &Client, text: &str) -> Result<ComponentRef, Fail
 /// Finds a component by hash prefix among all current and past alias targets.
 async fn by_start(client: &Client, start: &str) -> Result<ComponentHash, Failure> {
     let mut found = std::collections::BTreeSet::new();
-    for info in client.components().await? {
-        let Alias { history, canary, .. } = client.history(info.name.as_str()).await?;
+    for info in client.functions().list().await? {
+        let Alias { history, canary, .. } = client.functions().history(info.name.as_str()).await?;
         let pointed = history.iter().chain(canary.as_ref().map(|canary| &canary.pointed));
         let hashes = pointed.map(|pointed| pointed.component);
         found.extend(hashes.filter(|hash| begins(*hash, start)));
@@ -73,7 +71,7 @@ pub async fn hash_of(client: &Client, text: &str) -> Result<ComponentHash, Failu
 
 /// Returns an alias's current and previous components.
 pub async fn history(client: &Client, name: &str) -> Result<Alias, Failure> {
-    match client.history(name).await {
+    match client.functions().history(name).await {
         Ok(alias) => Ok(alias),
         Err(error) => Err(or_meant(client, name, error.into()).await),
     }
@@ -82,7 +80,7 @@ pub async fn history(client: &Client, name: &str) -> Result<Alias, Failure> {
 /// Returns the functions of the component that `text` refers to.
 pub async fn describe(client: &Client, text: &str) -> Result<Manifest, Failure> {
     let component = component(client, text).await?.to_string();
-    match client.describe(&component).await {
+    match client.functions().describe(&component).await {
         Ok(manifest) => Ok(manifest),
         Err(error) => Err(or_meant(client, text, error.into()).await),
     }
@@ -96,22 +94,21 @@ pub async fn describe_to_call(
     function: &str,
 ) -> Result<Manifest, Failure> {
     use Permission::Run;
-    match client.describe(component).await {
-        Err(RequestError::Refused {
-            refused: ErrorReply::Denied { needs: Run { component, .. } },
-        }) => {
-            let needs = Run { mode, component, function: Pattern::of_name(function) };
-            Err(RequestError::Refused { refused: ErrorReply::Denied { needs } }.into())
-        }
-        Err(error) => Err(or_meant(client, component, error.into()).await),
-        Ok(manifest) => Ok(manifest),
+    let error = match client.functions().describe(component).await {
+        Ok(manifest) => return Ok(manifest),
+        Err(error) => error,
+    };
+    if let Some(ErrorReply::Denied { needs: Run { component, .. } }) = error.reply().cloned() {
+        let needs = Run { mode, component, function: Pattern::of_name(function) };
+        return Err(Error::from(ErrorReply::Denied { needs }).into());
     }
+    Err(or_meant(client, component, error.into()).await)
 }
 
 /// Adds a suggestion to an unknown-component error.
 pub async fn or_meant(client: &Client, name: &str, failure: Failure) -> Failure {
     let Failure::NotFound { message } = failure else { return failure };
-    let Ok(known) = client.components().await else { return Failure::NotFound { message } };
+    let Ok(known) = client.functions().list().await else { return Failure::NotFound { message } };
     let meant = meant(name, known.iter().map(|info| info.name.as_str()));
     Failure::NotFound { message: message + &meant }
 }

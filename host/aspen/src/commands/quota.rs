@@ -55,14 +55,14 @@ fn prefix(text: &str) -> Result<Pattern, String> {
 pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
     let Quota { prefix, keys, size, remove, json } = options;
     let Some(prefix) = prefix else {
-        let all = client.quotas().await?;
+        let all = client.admin().quotas().await?;
         if all.is_empty() && !json {
             say("no quotas: `aspen auth quota 'PREFIX*' --size 1GiB` sets one")?;
         }
         return all.iter().try_for_each(|quota| show(quota, *json));
     };
     let find = async || {
-        Ok::<_, Failure>(client.quotas().await?.into_iter().find(|it| it.prefix == *prefix))
+        Ok::<_, Failure>(client.admin().quotas().await?.into_iter().find(|it| it.prefix == *prefix))
     };
     let unknown = || Failure::NotFound { message: format!("not found: quota {prefix}") };
     let before = find().await?;
@@ -71,7 +71,7 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
         if !remove {
             return show(&quota, *json);
         }
-        client.set_quota(prefix, None).await?;
+        client.admin().set_quota(prefix, None).await?;
         return emit(*json, &format!("{prefix} has no quota"), &json!({ "prefix": prefix }));
     }
     let before = before.map(|quota| quota.limit).unwrap_or_default();
@@ -85,7 +85,7 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
         );
         return Err(Failure::Usage { message });
     }
-    client.set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
+    client.admin().set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
     let bar = ProgressBar::new_spinner();
     loop {
         let quota = find().await?.ok_or_else(unknown)?;

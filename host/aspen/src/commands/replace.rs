@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, NodeId, Options, RequestError};
+use aspen_client::{Client, ErrorKind, NodeId, Options};
 use aspen_net::Ticket;
-use aspen_protocol::ErrorReply;
 use tokio_real::time::sleep;
 
 use crate::commands::serving::refused;
@@ -25,7 +24,7 @@ pub async fn must_be_member(
 ) -> Result<(), Failure> {
     let client = Client::connect_with(ticket, options).await;
     let client = client.map_err(|error| refused(ServerError::from(error)))?;
-    let info = client.cluster().await;
+    let info = client.admin().cluster().await;
     client.close().await;
     let placement = info?.placement;
     match placement.nodes.contains_key(&node) {
@@ -60,14 +59,18 @@ pub async fn take_place(server: &Server, replaced: Option<NodeId>, ticket: Optio
 /// Returns false if the node was removed before.
 async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::error::Error>> {
     let client = Client::connect_with(ticket, Options::default()).await?;
-    let is_member = client.cluster().await?.placement.nodes.contains_key(&node);
+    let is_member = client.admin().cluster().await?.placement.nodes.contains_key(&node);
     if is_member {
-        match client.remove_node(node).await {
+        match client.admin().remove_node(node).await {
             // An earlier run has already removed it.
-            Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => {}
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
             removed => removed?,
         }
-        match client.settle(|info| !info.placement.nodes.contains_key(&node)).await {
+        match client
+            .admin()
+            .wait_for_placement(|info| !info.placement.nodes.contains_key(&node))
+            .await
+        {
             // The ticket was that of the replaced node.
             Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
             settled => drop(settled?),

@@ -82,7 +82,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let (calls, left_out) = calls(client, options).await?;
     let LeftOut { without_arguments, scheduled, beyond_limit } = left_out;
     let replay_call = |set: ChangeSet| async move {
-        let (was, now) = client.replay_call(set.shard, set.revision, component).await?;
+        let (was, now) = client.functions().replay(set.shard, set.revision, component).await?;
         Ok::<_, Failure>((set, was, now))
     };
     let ran = iter(calls).map(replay_call).buffered(CALLS_AT_ONCE);
@@ -120,7 +120,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     say(&format!("\nfirst: {} at {} of {}", call_text(&set), set.revision, set.shard))?;
     for (component, reply) in [("then", &was), ("now", &now)] {
         say(&format!("{component}:"))?;
-        say_did(&reply.did)?;
+        say_did(&reply.effects)?;
         say(&format!("result  {}", result(reply)))?;
     }
     Ok(())
@@ -128,14 +128,14 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
 
 /// Returns an alias's latest replayable calls in time order, and counts of the skipped ones.
 async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, LeftOut), Failure> {
-    let alias = client.history(&options.name).await?;
+    let alias = client.functions().history(&options.name).await?;
     let components: BTreeSet<ComponentHash> = alias.components().copied().collect();
     let from = options.since.map_or(WatchFrom::Start, |ms| WatchFrom::Time(Timestamp::new(ms)));
-    let watch = WatchOptions { from, keys_only: true, before: false };
+    let watch = WatchOptions::default().from(from).keys_only(true);
     let mut watch = client.watch(KeyRange::all(), watch).await?;
-    let mark = client.mark(KeyRange::all()).await?;
+    let mark = client.watermark(KeyRange::all()).await?;
     let (mut calls, mut left_out) = (vec![], LeftOut::default());
-    while let Some(set) = watch.next_until(&mark).await? {
+    while let Some(set) = watch.recv_until(&mark).await? {
         match &set.cause {
             Cause::CallWithArguments { component, .. } if components.contains(component) => {
                 calls.push(ChangeSet { changes: vec![], ..set });
@@ -159,7 +159,7 @@ impl Differences {
     fn add(mut self, (set, was, now): CallComparison) -> Differences {
         let fuel = |reply: &DryRunReply| reply.reply.as_ref().map_or(0, |reply| reply.fuel.get());
         let (other_result, other_writes) =
-            (result(&was) != result(&now), was.did.writes != now.did.writes);
+            (result(&was) != result(&now), was.effects.writes != now.effects.writes);
         self.calls += 1;
         self.results += u64::from(other_result);
         self.writes += u64::from(other_writes);
@@ -181,7 +181,7 @@ fn result(reply: &DryRunReply) -> String {
 }
 
 fn reply_json(reply: &DryRunReply) -> Json {
-    let mut did = did_json(&reply.did);
+    let mut did = did_json(&reply.effects);
     did["result"] = json!(result(reply));
     did
 }

@@ -157,9 +157,9 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
             &json!({ kind: name, "paused": false }),
         )
     };
-    let schedules = client.unpause_schedules().await?;
+    let schedules = client.functions().unpause_schedules().await?;
     schedules.iter().try_for_each(|name| continues("schedule", name.as_str()))?;
-    let (consumers, mut left) = (client.paused_consumers().await?, vec![]);
+    let (consumers, mut left) = (client.admin().paused_consumers().await?, vec![]);
     if schedules.is_empty() && consumers.is_empty() {
         eprintln!("aspen: nothing is paused");
     }

@@ -23,12 +23,12 @@ pub struct Route {
 
 /// Fetches the placement map and asks one of the shard's replicas for its leader.
 pub async fn run(client: &Client, options: &Route) -> Result<(), Failure> {
-    let info = client.cluster().await?;
+    let info = client.admin().cluster().await?;
     let router = ShardRouter::new(info.shards);
     let router = router.map_err(|error| Failure::Refused { message: error.to_string() })?;
     let key = options.key.as_bytes();
     let shard = router.shard(key);
-    let leader = client.leader(shard).await?;
+    let leader = client.admin().leader(shard).await?;
     let address = leader.and_then(|leader| info.placement.address(leader));
     let hash = format!("{:016x}", tag_hash(key));
     if options.json {

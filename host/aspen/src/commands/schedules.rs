@@ -78,7 +78,7 @@ pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure
             return Err(Failure::Usage { message });
         }
     };
-    let due = client.schedule(name, call, first, *every).await?;
+    let due = client.functions().schedule(name, call, first, *every).await?;
     let again = every.map(|every| format!(", then every {}", print_ms(millis(every))));
     let (at, again) = (print_time(due), again.unwrap_or_default());
     let text = format!("{name} calls {component} {function} at {at}{again}");
@@ -91,7 +91,7 @@ fn millis(time: Duration) -> u64 {
 
 /// Lists the schedules.
 pub async fn list(client: &Client, options: &Schedules) -> Result<(), Failure> {
-    let schedules = client.schedules().await?;
+    let schedules = client.functions().schedules().await?;
     if options.json {
         let mut lines = schedules.iter().map(|(name, schedule)| schedule_json(name, schedule));
         return lines.try_for_each(|line| say(&line.to_string()));
@@ -159,7 +159,7 @@ pub async fn unschedule(client: &Client, options: &Unschedule) -> Result<(), Fai
     let key = match key {
         Some(key) => key.as_bytes().to_vec(),
         None => {
-            let all = client.schedules().await?;
+            let all = client.functions().schedules().await?;
             let mut found = all.iter().filter(|(known, _)| known.as_str() == name.as_str());
             let known = all.iter().map(|(known, _)| known.as_str());
             let (_, one) = found.next().ok_or_else(|| not_found(&meant(name, known)))?;
@@ -171,7 +171,7 @@ pub async fn unschedule(client: &Client, options: &Unschedule) -> Result<(), Fai
             one.call.key.as_bytes().to_vec()
         }
     };
-    if !client.unschedule(name, key).await? {
+    if !client.functions().unschedule(name, key).await? {
         return Err(not_found(" on the shard of --key"));
     }
     emit(*json, &format!("{name} is not scheduled any more"), &json!({ "name": name }))

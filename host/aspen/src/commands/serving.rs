@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use aspen_client::RequestError;
 use aspen_functions::CompileCheck;
 
 use crate::failure::Failure;
@@ -28,11 +27,10 @@ pub fn keep_files_private() {
 
 /// Converts a server error and its causes into a failure.
 pub fn refused(error: ServerError) -> Failure {
-    let message = aspen_client::text_of(&error);
+    let message = aspen_core::error_text::text_of(&error);
     match error {
-        ServerError::Connect { .. }
-        | ServerError::Join { source: RequestError::Unreachable { .. } } => {
-            Failure::NotReached { message }
+        ServerError::Connect { source, .. } | ServerError::Join { source } => {
+            Failure::new(source.kind(), message)
         }
         _ => Failure::Refused { message },
     }

@@ -99,7 +99,7 @@ impl SignatureOption {
         if signature.component != component {
             return Err(refused(path, "signed for another component: sign after each build"));
         }
-        Ok(client.add_signature(name, signature).await?)
+        Ok(client.admin().add_signature(name, signature).await?)
     }
 }
 

@@ -183,7 +183,9 @@ async fn change_logs(
     if !diagnosis.problems().is_empty() {
         return vec![];
     }
-    let Ok(Ok(logs)) = timeout(HORIZON_WAIT, client.change_logs()).await else { return vec![] };
+    let Ok(Ok(logs)) = timeout(HORIZON_WAIT, client.admin().change_logs()).await else {
+        return vec![];
+    };
     logs
 }
 

@@ -10,7 +10,7 @@ mod screen;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use aspen_client::{CallNote, Client, LogPosition};
+use aspen_client::{CallNote, Client, ErrorKind, LogPosition};
 use clap::Args;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio_real::signal::unix::{SignalKind, signal};
@@ -62,7 +62,7 @@ pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
 
 /// Samples all nodes.
 async fn look(client: &Client) -> Result<Look, Failure> {
-    let (info, asked) = (client.cluster().await?, answers(client.metrics().await)?);
+    let (info, asked) = (client.admin().cluster().await?, answers(client.admin().metrics().await)?);
     let nodes = asked.into_iter().filter_map(|(_, node)| node.ok()).collect();
     Ok(Look { at: Instant::now(), info, nodes, notes: vec![] })
 }
@@ -82,9 +82,9 @@ impl CallLog {
         if self.is_denied {
             return;
         }
-        match timeout(LOG_WAIT, client.logs(None, &mut self.position)).await {
+        match timeout(LOG_WAIT, client.functions().logs(None, &mut self.position)).await {
             Ok(Ok(notes)) => self.notes.extend(notes),
-            Ok(Err(error)) => self.is_denied = error.is_denied(),
+            Ok(Err(error)) => self.is_denied = error.kind() == ErrorKind::PermissionDenied,
             Err(_) => {}
         }
         self.notes.drain(..self.notes.len().saturating_sub(NOTES_MAX));

@@ -4,8 +4,7 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use aspen_client::{
-    Client, Commit, ConflictError, Operation, OperationResult, Revision, Transact, WriteError,
-    WriteOp,
+    Client, Commit, ConflictError, Operation, OperationResult, Revision, Transact, WriteOp,
 };
 use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
 use clap::Args;
@@ -61,12 +60,12 @@ const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 pub async fn run(client: &Client, options: &Txn) -> Result<(), Failure> {
     let transact =
         parse(&read(options)?).map_err(|error| Failure::Usage { message: error.to_string() })?;
-    match client.write(transact.clone()).await {
+    match client.commit(transact.clone()).await {
         Ok(committed) => print_done(&transact, &committed, options.json),
-        Err(WriteError::Conflict { revision, conflicts }) => {
-            refuse(revision, &conflicts, options.json)
-        }
-        Err(error) => Err(error.into()),
+        Err(error) => match error.revision() {
+            Some(revision) => refuse(revision, error.conflicts(), options.json),
+            None => Err(error.into()),
+        },
     }
 }
 

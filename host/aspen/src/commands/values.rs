@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use aspen_client::{At, Name, Revision, Timestamp};
+use aspen_client::{Name, ReadAt, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, unescape};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -95,11 +95,11 @@ pub fn past(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a point in a key's history: a shard revision such as `r42`, or a time as in [`past`].
-pub fn at(text: &str) -> Result<At, String> {
+pub fn at(text: &str) -> Result<ReadAt, String> {
     match text.strip_prefix('r').and_then(|number| number.parse().ok()) {
-        Some(revision) => Ok(At::Revision(Revision::new(revision))),
+        Some(revision) => Ok(ReadAt::Revision(Revision::new(revision))),
         None => past(text)
-            .map(|ms| At::Time(Timestamp::new(ms)))
+            .map(|ms| ReadAt::Time(Timestamp::new(ms)))
             .map_err(|error| format!("{error}, or r42 (a revision)")),
     }
 }

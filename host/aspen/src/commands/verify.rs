@@ -49,7 +49,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     if options.records {
         return records(client, options).await;
     }
-    let shards = client.cluster().await?.shards;
+    let shards = client.admin().cluster().await?.shards;
     let router = ShardRouter::new(shards)
         .map_err(|error| Failure::Refused { message: error.to_string() })?;
     let shards: Vec<ShardId> = match options.shard {
@@ -70,7 +70,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     let mut all = vec![];
     for shard in shards {
         bar.set_message(shard.to_string());
-        let reported = client.verify_shard(shard, |progress| {
+        let reported = client.admin().verify_shard(shard, |progress| {
             bar.set_length(progress.of);
             bar.set_position(progress.keys);
         });
@@ -93,7 +93,7 @@ async fn records(client: &Client, options: &Verify) -> Result<(), Failure> {
     let bar = Bar::new("read");
     let time = match options.at {
         Some(at) => Timestamp::new(at),
-        None => client.mark(KeyRange::all()).await?.time,
+        None => client.watermark(KeyRange::all()).await?.time,
     };
     let hash = RecordsHash::of_cluster(client, Some(time), |size| bar.add(size)).await?;
     bar.end("read", options.json, bar.done(), Some(hash), &[(time, time)], &[])

@@ -45,16 +45,16 @@ fn upload_names(node: &Node) -> String {
     let bank = component("bank");
     let [now, before, canary] = [0, 10, 20].map(|size| padded(&bank, size));
     node.with_client(async |client| {
-        client.upload("bank", now.clone()).await.unwrap();
-        let first = client.upload("other", before).await.unwrap();
-        client.upload("other", now.clone()).await.unwrap();
+        client.functions().upload("bank", now.clone()).await.unwrap();
+        let first = client.functions().upload("other", before).await.unwrap();
+        client.functions().upload("other", now.clone()).await.unwrap();
         // This canary is not in any history.
-        let canary = client.upload("gone", canary).await.unwrap();
-        client.canary("other", Some((canary, 5))).await.unwrap();
-        client.remove_name("gone").await.unwrap();
+        let canary = client.functions().upload("gone", canary).await.unwrap();
+        client.functions().canary("other", Some((canary, 5))).await.unwrap();
+        client.functions().remove_alias("gone").await.unwrap();
         // Restore uses this alias internally. Its canary is in another alias's history.
-        client.upload("restore", now).await.unwrap();
-        client.canary("restore", Some((first, 70))).await.unwrap();
+        client.functions().upload("restore", now).await.unwrap();
+        client.functions().canary("restore", Some((first, 70))).await.unwrap();
         first.to_string()
     })
 }
@@ -335,7 +335,7 @@ async fn fill(ticket: &str) {
     for part in 0..40 {
         let keys = (0..250).map(|number| format!("{{{}}}/{part}/{number}", part % 8));
         let all = keys.fold(TransactionBuilder::new(), |all, key| all.write(key, vec![b'x'; 900]));
-        client.write(all.build().unwrap()).await.unwrap();
+        client.commit(all.build().unwrap()).await.unwrap();
     }
     client.close().await;
 }

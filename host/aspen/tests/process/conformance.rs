@@ -98,7 +98,7 @@ fn kill_in_turn(dirs: &[PathBuf; 3], mut servers: Vec<Server>, ends: &AtomicBool
 #[tokio::main]
 async fn rust(ticket: &Path) {
     let ticket: Ticket = std::fs::read_to_string(ticket).unwrap().trim().parse().unwrap();
-    let options = Options { limit: Duration::from_secs(60), ..Options::default() };
+    let options = Options::default().timeout(Duration::from_secs(60));
     let client = Client::connect_with(&ticket, options).await.unwrap();
     run_cases(&client).await;
     client.close().await;
@@ -108,7 +108,7 @@ async fn rust(ticket: &Path) {
 async fn process_client_of_an_embedded_store_agrees_too() {
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open_sharded(directory.path(), 3).await.unwrap();
-    store.client().upload("bank", guests::component("bank")).await.unwrap();
+    store.client().functions().upload("bank", guests::component("bank")).await.unwrap();
     run_cases(&store.client()).await;
     store.close().await;
 }
@@ -168,7 +168,7 @@ impl Steps {
             "transact" => self.transact(&args[0]).await?,
             "grant" => {
                 let ttl = Duration::from_millis(args[1].as_u64().unwrap());
-                self.lease = Some(client.grant_lease(text(&args[0]), ttl).await?);
+                self.lease = Some(client.leases().grant(text(&args[0]), ttl).await?);
                 Json::Null
             }
             "putLeased" => {
@@ -180,8 +180,10 @@ impl Steps {
                     .get()
                     .into()
             }
-            "keepAlive" => client.keep_alive(self.lease.unwrap()).await.map(|_| Json::Null)?,
-            "revoke" => client.revoke_lease(self.lease.unwrap()).await?.into(),
+            "keepAlive" => {
+                client.leases().keep_alive(self.lease.unwrap()).await.map(|_| Json::Null)?
+            }
+            "revoke" => client.leases().revoke(self.lease.unwrap()).await?.into(),
             "call" if args[4] == true => self.call(CallKind::CrossShardCall, args).await?,
             "call" => self.call(CallKind::Call, args).await?,
             "query" => self.call(CallKind::Query(None), args).await?,
@@ -192,7 +194,7 @@ impl Steps {
                 Json::Null
             }
             "next" => {
-                let set = self.watch.as_mut().unwrap().next().await?;
+                let set = self.watch.as_mut().unwrap().recv().await?;
                 let changes = set.changes.iter().map(|change| {
                     let after = change.after.as_ref().and_then(|after| after.value.as_ref());
                     json!([json_of(change.key.as_bytes()), after.map(|it| json_of(it.as_bytes()))])
@@ -209,9 +211,9 @@ impl Steps {
 
     async fn scan(&self, args: &Json) -> Result<Json, Failure> {
         let (limit, reverse) = (args[1].as_u64().unwrap() as usize, args[2] == true);
-        let options = ScanOptions { limit, reverse, ..ScanOptions::default() };
+        let options = ScanOptions::default().limit((limit > 0).then_some(limit)).reverse(reverse);
         let mut scan =
-            self.client.scan_stream(KeyRange::prefix(text(&args[0]).to_owned()), options).await?;
+            self.client.scan(KeyRange::prefix(text(&args[0]).to_owned()), options).await?;
         let mut found = vec![];
         while let Some(page) = scan.next_page().await? {
             found.extend(page.iter().map(|item| {
@@ -237,7 +239,7 @@ impl Steps {
                             let found = transaction.get(key).await?;
                             read.push(found.map_or(Json::Null, |value| json_of(value.as_bytes())));
                         }
-                        "set" => transaction.set(key, text(&operation[2])),
+                        "set" => transaction.put(key, text(&operation[2])),
                         "delete" => transaction.delete(key),
                         _ if is_first => drop(client.put(key, text(&operation[2])).await.unwrap()),
                         _ => {}

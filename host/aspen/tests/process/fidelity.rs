@@ -29,7 +29,9 @@ fn followed(node: &Node, backup: &Path, options: &[&str]) -> Follower {
 fn process_restore_rewinds_names_schedules_and_settings_that_changed_while_nobody_followed() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
-    let upload = |name| node.with_client(async |it| drop(it.upload(name, component("bank")).await));
+    let upload = |name| {
+        node.with_client(async |it| drop(it.functions().upload(name, component("bank")).await))
+    };
     let schedule = |name, of| {
         node.ok(&["function", "schedule", name, of, "touch", "--key", "k", "--every", "1h"])
     };
@@ -97,7 +99,7 @@ fn process_deleted_prefix_of_large_values_can_be_read_as_of_before() {
     let node = Node::start(2);
     node.with_client(async |client| {
         let values = (0..200).map(|n| (format!("{{doc}}{n}"), vec![b'x'; 16 << 10]));
-        values.fold(client.transaction(), |it, (k, v)| it.write(k, v)).commit().await.unwrap();
+        values.fold(client.transaction(), |it, (k, v)| it.put(k, v)).commit().await.unwrap();
     });
     let (time, _) = moment(&node);
     let counted = node.ok(&["delete", "--prefix", "{doc}", "--dry-run"]);
@@ -196,13 +198,16 @@ fn process_status_names_a_consumer_that_has_expired() {
     node.with_client(async |client| {
         let mut mail =
             client.consumer("mail", KeyRange::all(), ConsumerOptions::default()).unwrap();
-        while client.consumers().await.unwrap().is_empty() {
-            let _ = tokio_real::time::timeout(Duration::from_secs(1), mail.next()).await;
+        while client.admin().consumers().await.unwrap().is_empty() {
+            let _ = tokio_real::time::timeout(Duration::from_secs(1), mail.recv()).await;
         }
         mail.close().await;
-        assert_eq!(client.consumers().await.unwrap()[0].1, ConsumerProgress::Current);
+        assert_eq!(client.admin().consumers().await.unwrap()[0].1, ConsumerProgress::Current);
         client.put("k", "v").await.unwrap();
-        assert!(matches!(client.consumers().await.unwrap()[0].1, ConsumerProgress::Behind(_)));
+        assert!(matches!(
+            client.admin().consumers().await.unwrap()[0].1,
+            ConsumerProgress::Behind(_)
+        ));
     });
     node.ok(&["status"]);
     node.ok(&["cluster", "retention", "--time", "0"]);

@@ -95,7 +95,7 @@ pub fn moment(node: &Node) -> (Timestamp, String) {
     let runtime = tokio_real::runtime::Runtime::new().unwrap();
     let time = runtime.block_on(async {
         let client = Client::connect(&ticket).await.unwrap();
-        let mark = client.mark(KeyRange::all()).await.unwrap();
+        let mark = client.watermark(KeyRange::all()).await.unwrap();
         client.close().await;
         mark.time
     });
@@ -117,7 +117,7 @@ fn write(node: &Node, round: usize, lease: &str) {
             let keys = (0..50).map(|number| format!("{{{part}}}/{}", (number * (round + 1)) % 90));
             let value = || vec![b'a' + round as u8; 100 * part];
             let all = keys.fold(TransactionBuilder::new(), |all, key| all.write(key, value()));
-            client.write(all.build().unwrap()).await.unwrap();
+            client.commit(all.build().unwrap()).await.unwrap();
         }
         client.close().await;
     });

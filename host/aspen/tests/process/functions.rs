@@ -207,7 +207,7 @@ fn refuses_dry_runs(node: &Node, component: ComponentHash) {
             (put, format!("revision {put} is not a call with recorded arguments")),
             (put.next(), format!("no revision exists after {put}")),
         ] {
-            let refused = client.replay_call(ShardId::new(0), revision, component).await;
+            let refused = client.functions().replay(ShardId::new(0), revision, component).await;
             assert_eq!(refused.err().map(|error| error.to_string()), Some(want));
         }
     });

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use aspen_client::{Client, Consumer, ConsumerError, KeyRange, WatchFrom};
+use aspen_client::{Client, Consumer, Error, ErrorKind, KeyRange, WatchFrom};
 use aspen_tests::guests::{component, padded};
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
@@ -129,15 +129,15 @@ fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
 }
 
 fn consumer(client: &Client, name: &str) -> Consumer {
-    let options = aspen_client::ConsumerOptions { from: WatchFrom::Start, ..Default::default() };
+    let options = aspen_client::ConsumerOptions::default().from(WatchFrom::Start);
     client.consumer(name, KeyRange::prefix("order/"), options).unwrap()
 }
 
 /// Consumes one change and returns its key.
-fn consume(node: &Node, name: &str) -> Result<String, ConsumerError> {
+fn consume(node: &Node, name: &str) -> Result<String, Error> {
     node.with_client(async |client| {
         let mut worker = consumer(client, name);
-        let set = worker.next().await?;
+        let set = worker.recv().await?;
         worker.commit(client.transaction()).await?;
         worker.close().await;
         Ok(set.changes[0].key.to_string())
@@ -155,7 +155,10 @@ fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
     node.does(&format!("backup {backup}"));
     let new = Node::restore(&backup);
     new.does("put order/3 x");
-    assert!(matches!(consume(&new, "fast"), Err(ConsumerError::Paused)));
+    assert!(
+        consume(&new, "fast").is_err_and(|error| error.kind() == ErrorKind::FailedPrecondition
+            && error.to_string().contains("is paused"))
+    );
     let reported = new.run(&["cluster", "doctor"]).1;
     assert!(
         reported.contains("paused consumers: fast, slow: `aspen cluster unpause`"),
@@ -164,7 +167,10 @@ fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
     let (code, output, errors) = new.run(&["cluster", "unpause"]);
     assert_eq!(output, "consumer fast resumed\nconsumer slow may not know order/2");
     assert!(code == 1 && errors.contains("still paused: slow;"), "{errors}");
-    assert!(matches!(consume(&new, "slow"), Err(ConsumerError::Paused)));
+    assert!(
+        consume(&new, "slow").is_err_and(|error| error.kind() == ErrorKind::FailedPrecondition
+            && error.to_string().contains("is paused"))
+    );
     let (code, output, errors) = new.run(&["cluster", "unpause", "--skip", "--json"]);
     assert!(output.starts_with(r#"{"consumer":"slow","missed":"order/2"}"#), "{output}");
     assert!(

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use aspen_client::{AUDIT_PREFIX, ConsumerOptions, KeyRange, ScanOptions, WatchFrom};
+use aspen_client::{AUDIT_PREFIX, ConsumerOptions, KeyRange, ReadAt, ScanOptions, WatchFrom};
 use aspen_tests::guests;
 use serde_json::{Value as Json, json};
 
@@ -263,21 +263,21 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
     );
     node.with_client(async |client| {
         let all = || KeyRange::prefix(AUDIT_PREFIX);
-        let one = ScanOptions { limit: 1, ..ScanOptions::default() };
+        let one = ScanOptions::default().limit(1);
         let first = client.scan_page(all(), one).await.unwrap();
-        let second = client.scan_on(&first.next.unwrap(), one).await.unwrap();
+        let second = client.resume_scan_page(&first.next.unwrap(), one).await.unwrap();
         let keys = first.items.iter().chain(&second.items).map(|item| item.key.to_string());
         assert!(keys.eq([1, 2].map(|number| format!("_aspen/audit/change/{number:020}"))));
 
-        let options = ConsumerOptions { from: WatchFrom::Start, ..Default::default() };
+        let options = ConsumerOptions::default().from(WatchFrom::Start);
         let mut keeper = client.consumer("keeper", all(), options).unwrap();
-        assert_eq!(keeper.next().await.unwrap().changes[0].key, first.items[0].key);
+        assert_eq!(keeper.recv().await.unwrap().changes[0].key, first.items[0].key);
         keeper.commit(client.transaction()).await.unwrap();
 
         let mut watch = client.watch(all(), Default::default()).await.unwrap();
         assert_eq!(with(&ada, "function unschedule x --key k").0, 1);
         let (key, event) = loop {
-            let change = watch.next().await.unwrap().changes.pop().unwrap();
+            let change = watch.recv().await.unwrap().changes.pop().unwrap();
             let event: Json =
                 serde_json::from_slice(change.after.unwrap().value.unwrap().as_bytes()).unwrap();
             if event["what"] == "missing permission deploy:x" {
@@ -335,10 +335,11 @@ fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
             client.put(key, vec![7; 1 << 20]).await.unwrap();
         }
         node.does("auth budget slow/* 200");
-        let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-        assert_eq!(client.scan(KeyRange::prefix("slow/"), options).await.unwrap().len(), 3);
+        let options = ScanOptions::default().at(ReadAt::Snapshot);
+        assert_eq!(client.scan_all(KeyRange::prefix("slow/"), options).await.unwrap().len(), 3);
         for number in 1..=256 {
             let set = client
+                .admin()
                 .set_budget(&format!("{number}/*").parse().unwrap(), Some(NonZeroU32::MIN))
                 .await;
             assert_eq!(

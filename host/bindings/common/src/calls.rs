@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{CallError, Client, DryRun, Val, stale};
+use aspen_client::{Client, DryRun, ErrorKind, ReadAt, Val};
 
 use crate::failure::Failure;
 
@@ -42,21 +42,23 @@ pub async fn call(
     let ran = match kind {
         CallKind::Call => client.call(component, function, key, args).await.map(|it| it.value),
         CallKind::CrossShardCall => {
-            client.call_across(component, function, key, args).await.map(|it| it.value)
+            client.call_cross_shard(component, function, key, args).await.map(|it| it.value)
         }
         CallKind::Query(age) => {
-            let consistency = age.map_or_else(Default::default, stale);
+            let consistency = age.map_or_else(Default::default, ReadAt::Stale);
             client.query(component, function, key, args, consistency).await.map(|it| it.value)
         }
         CallKind::DryRun => {
             let ran = client.dry_run(component, function, key, args).await?;
-            did = Some(ran.did);
+            did = Some(ran.effects);
             ran.reply.map(|it| it.value)
         }
     };
     match ran {
         Ok(value) => Ok(Ran { value: Ok(value), did }),
-        Err(CallError::Aborted { error, .. }) => Ok(Ran { value: Err(error), did }),
+        Err(error) if error.kind() == ErrorKind::FunctionError => {
+            Ok(Ran { value: Err(error.payload().cloned()), did })
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use aspen_client::{Client, ClientTransaction, TransactionOutcome, WriteError};
+use aspen_client::{Client, ClientTransaction};
 
 use crate::failure::Failure;
 
@@ -31,12 +31,7 @@ impl Chain {
     /// Commits the transaction, once, and returns its revision.
     pub async fn commit(&self) -> Result<u64, Failure> {
         let transaction = self.parts().take().ok_or_else(sent)?;
-        match transaction.commit().await? {
-            TransactionOutcome::Committed(commit) => Ok(commit.revision.get()),
-            TransactionOutcome::Conflict { revision, keys: conflicts } => {
-                Err(WriteError::Conflict { revision, conflicts }.into())
-            }
-        }
+        Ok(transaction.commit().await?.revision.get())
     }
 }
 

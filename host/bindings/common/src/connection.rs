@@ -34,11 +34,12 @@ impl Connection {
         let ticket = ticket.trim().parse::<Ticket>();
         let ticket = ticket.map_err(|error| Failure::invalid(format!("bad ticket: {error}")))?;
         let usual = Options::default();
-        let limit = limit.unwrap_or(usual.limit);
+        let limit = limit.unwrap_or(usual.timeout);
         if limit.is_zero() {
             return Err(Failure::invalid("the timeout is 0; it must be positive"));
         }
-        let options = Options { limit, attempt: limit.min(usual.attempt) };
+        let options =
+            Options::default().timeout(limit).attempt_timeout(limit.min(usual.attempt_timeout));
         let client = Client::connect_with(&ticket, options).await?;
         Ok(Connection::new(client, None))
     }

@@ -1,11 +1,8 @@
 //! [`Failure`]: an error with a name that is the same in all languages.
 
-use aspen_client::{
-    CallError, ConflictError, ConnectError, Refusal, RequestError, TransactionError, WriteError,
-    text_of,
-};
+use aspen_client::{ConflictError, Error, ErrorKind};
+
 use aspen_node::NodeError;
-use aspen_protocol::ErrorReply;
 
 /// An error that applications can identify by name.
 #[derive(Debug)]
@@ -45,78 +42,22 @@ impl Failure {
     }
 }
 
-impl From<RequestError> for Failure {
-    fn from(error: RequestError) -> Failure {
-        let text = text_of(&error);
-        let name = match error {
-            RequestError::Unreachable { .. } => "Unreachable",
-            RequestError::OutcomeLost => "OutcomeUnknown",
-            RequestError::Closed => "Closed",
-            denied if denied.is_denied() => "AccessDenied",
-            RequestError::Refused { refused: ErrorReply::NotFound { .. } } => "NotFound",
-            RequestError::Invalid { .. } => "InvalidRequest",
-            RequestError::Compacted { .. } => "Compacted",
-            _ => "Refused",
-        };
-        Failure::new(name, text)
-    }
-}
-
-impl From<WriteError> for Failure {
-    fn from(error: WriteError) -> Failure {
-        let text = text_of(&error);
-        match error {
-            WriteError::Conflict { conflicts, .. } => Failure::conflict(text, &conflicts),
-            WriteError::Refusal { .. } => Failure::new("Refused", text),
-            WriteError::Request { source } => source.into(),
-        }
-    }
-}
-
-impl From<TransactionError> for Failure {
-    fn from(error: TransactionError) -> Failure {
-        let text = text_of(&error);
-        match error {
-            TransactionError::Contended { .. } => Failure::conflict(text, &[]),
-            TransactionError::Changed => Failure::new("Changed", text),
-            TransactionError::BadTransaction { .. } => Failure::invalid(text),
-            TransactionError::TransactionRequest { source } => source.into(),
-            _ => Failure::new("Refused", text),
-        }
-    }
-}
-
-impl From<CallError> for Failure {
-    fn from(error: CallError) -> Failure {
-        let text = text_of(&error);
-        match error {
-            CallError::Faulted { log, .. } => {
-                Failure { name: "FunctionFault", message: text, detail: Detail::Log(log) }
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let failure = Failure::new(error.kind().name(), error.to_string());
+        match error.kind() {
+            ErrorKind::Conflict => Failure::conflict(failure.message, error.conflicts()),
+            ErrorKind::FunctionFault => {
+                Failure { detail: Detail::Log(error.log().to_vec()), ..failure }
             }
-            CallError::CallConflict { conflicts } => Failure::conflict(text, &conflicts),
-            CallError::CallRequest { source } => source.into(),
-            CallError::CallRefusal {
-                refusal: Refusal::ComponentUnknown | Refusal::FunctionUnknown,
-            } => Failure::new("NotFound", text),
-            _ => Failure::new("Refused", text),
-        }
-    }
-}
-
-impl From<ConnectError> for Failure {
-    fn from(error: ConnectError) -> Failure {
-        let text = text_of(&error);
-        match error {
-            ConnectError::Request { source } => Failure { message: text, ..source.into() },
-            ConnectError::BadTicket { .. } | ConnectError::NoSecret => Failure::invalid(text),
-            _ => Failure::new("Unreachable", text),
+            _ => failure,
         }
     }
 }
 
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Failure {
-        let text = text_of(&error);
+        let text = format!("{error:?}");
         match error {
             NodeError::Shards { .. } => Failure::invalid(text),
             _ => Failure::new("OpenError", text),

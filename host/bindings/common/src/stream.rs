@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use aspen_client::{
-    ChangeSet, Item, KeyRange, RequestError, Scan, ScanOptions, Watch, WatchFrom, WatchOptions,
+    ChangeSet, Error, Item, KeyRange, Scan, ScanOptions, Watch, WatchFrom, WatchOptions,
 };
 use tokio_real::runtime::Handle;
 use tokio_real::select;
@@ -48,13 +48,13 @@ impl<T: Send + 'static> Stream<T> {
     /// Runs `step` until it completes, the stream is closed (`None`) or the client is closed.
     async fn until_closed<R>(
         &self,
-        step: impl Future<Output = Result<Option<R>, RequestError>>,
+        step: impl Future<Output = Result<Option<R>, Error>>,
     ) -> Result<Option<R>, Failure> {
         let mut is_closed = self.is_closed.subscribe();
         select! {
             biased;
             _ = is_closed.wait_for(|is_closed| *is_closed) => Ok(None),
-            () = self.connection.closed() => Err(RequestError::Closed.into()),
+            () = self.connection.closed() => Err(Failure::new("Closed", "client is closed")),
             result = step => Ok(result?),
         }
     }
@@ -67,7 +67,7 @@ impl Stream<Scan> {
         prefix: Vec<u8>,
         options: ScanOptions,
     ) -> Result<Stream<Scan>, Failure> {
-        let scan = connection.client().scan_stream(KeyRange::prefix(prefix), options).await?;
+        let scan = connection.client().scan(KeyRange::prefix(prefix), options).await?;
         Ok(Stream::new(connection, scan))
     }
 
@@ -96,7 +96,7 @@ impl Stream<Watch> {
     ) -> Result<Stream<Watch>, Failure> {
         let must_match = matches!(from, WatchFrom::Token(_)) && !prefix.is_empty();
         let range = KeyRange::prefix(prefix);
-        let options = WatchOptions { from, before, ..WatchOptions::default() };
+        let options = WatchOptions::default().from(from).before(before);
         let watch = connection.client().watch(range.clone(), options).await?;
         if must_match && *watch.range() != range {
             return Err(Failure::invalid("the token belongs to a watch of another prefix"));
@@ -110,7 +110,7 @@ impl Stream<Watch> {
         self.until_closed(async {
             let mut source = self.source.lock().await;
             let Some(watch) = source.as_mut() else { return Ok(None) };
-            let set = watch.next().await?;
+            let set = watch.recv().await?;
             Ok(Some((set, watch.token().to_string())))
         })
         .await

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aspen_bindings::{CallKind, Connection, Failure, Ran, Stream, lease, watch_from};
-use aspen_client::{Expiry, KeyRange, ScanOptions, after};
+use aspen_client::{Expiry, KeyRange, ReadAt, ScanOptions};
 use aspen_core::val::{decode_vals, encode_vals};
 use napi::bindgen_prelude::{Buffer, Env, PromiseRaw};
 use napi_derive::napi;
@@ -98,7 +98,7 @@ pub struct ReturnValue {
 pub fn expiry_of(ttl_ms: Option<f64>, lease_name: Option<String>) -> Result<Expiry, Failure> {
     Ok(match (ttl_ms, lease_name) {
         (None, None) => Expiry::Never,
-        (Some(ttl), None) => after(milliseconds(ttl)?),
+        (Some(ttl), None) => aspen_client::ttl(milliseconds(ttl)?),
         (None, Some(name)) => lease(&name)?.into(),
         (Some(_), Some(_)) => {
             return Err(Failure::invalid("a key has a time to live or a lease, not both"));
@@ -180,7 +180,11 @@ impl Client {
         let (connection, prefix) = (self.0.clone(), prefix.to_vec());
         let ScanHow { limit, reverse, keys_only, snapshot } = how;
         let limit = limit as usize;
-        let options = ScanOptions { limit, reverse, keys_only, snapshot, ..ScanOptions::default() };
+        let options = ScanOptions::default()
+            .limit((limit > 0).then_some(limit))
+            .reverse(reverse)
+            .keys_only(keys_only)
+            .at(if snapshot { ReadAt::Snapshot } else { ReadAt::Latest });
         run(env, abort, async move {
             Ok(Scan(Arc::new(Stream::scan(connection, prefix, options).await?)))
         })
@@ -221,7 +225,9 @@ impl Client {
         abort: Option<&Abort>,
     ) -> PromiseOf<'env, String> {
         let (client, component) = (self.0.client(), component.to_vec());
-        run(env, abort, async move { Ok(client.upload(&name, component).await?.to_string()) })
+        run(env, abort, async move {
+            Ok(client.functions().upload(&name, component).await?.to_string())
+        })
     }
 
     #[napi]
@@ -234,7 +240,7 @@ impl Client {
     ) -> PromiseOf<'env, String> {
         let (client, key) = (self.0.client(), key.to_vec());
         run(env, abort, async move {
-            Ok(client.grant_lease(key, milliseconds(ttl_ms)?).await?.id.to_string())
+            Ok(client.leases().grant(key, milliseconds(ttl_ms)?).await?.id.to_string())
         })
     }
 
@@ -247,7 +253,7 @@ impl Client {
     ) -> PromiseOf<'env, ()> {
         let client = self.0.client();
         run(env, abort, async move {
-            client.keep_alive(lease(&name)?).await?;
+            client.leases().keep_alive(lease(&name)?).await?;
             Ok(())
         })
     }
@@ -260,7 +266,7 @@ impl Client {
         abort: Option<&Abort>,
     ) -> PromiseOf<'env, i64> {
         let client = self.0.client();
-        run(env, abort, async move { Ok(client.revoke_lease(lease(&name)?).await? as i64) })
+        run(env, abort, async move { Ok(client.leases().revoke(lease(&name)?).await? as i64) })
     }
 
     /// Gets the functions of a component.
@@ -273,7 +279,7 @@ impl Client {
     ) -> PromiseOf<'env, Functions> {
         let client = self.0.client();
         run(env, abort, async move {
-            let functions = client.describe(&component).await?.functions;
+            let functions = client.functions().describe(&component).await?.functions;
             let texts = functions.iter().map(ToString::to_string).collect();
             let signatures = serde_json::to_string(&functions);
             let signatures = signatures.map_err(|error| Failure::invalid(error.to_string()))?;

@@ -39,7 +39,7 @@ impl Attempts {
     ) -> napi::Result<PromiseRaw<'env, bool>> {
         let (attempts, transaction) = (self.0.clone(), transaction.0.clone());
         run(env, abort, async move {
-            let result = if has_failed { Err(transaction.give_up("")) } else { Ok(()) };
+            let result = if has_failed { Err(transaction.abort("")) } else { Ok(()) };
             match attempts.lock().await.end(&transaction, result).await {
                 Ok(reply) => Ok(reply.is_some()),
                 Err(_) if has_failed => Ok(true),
@@ -85,7 +85,8 @@ impl Transaction {
     ) -> napi::Result<PromiseRaw<'env, Vec<Pair>>> {
         let (transaction, range) = (self.0.clone(), KeyRange::prefix(prefix.to_vec()));
         run(env, abort, async move {
-            let found = transaction.scan(range, limit as usize).await?;
+            let found =
+                transaction.scan(range, Some(limit as usize).filter(|limit| *limit > 0)).await?;
             let pair = |(key, value): (Key, Value)| Pair {
                 key: key.as_bytes().into(),
                 value: value.as_bytes().into(),
@@ -96,7 +97,7 @@ impl Transaction {
 
     #[napi]
     pub fn set(&self, key: Buffer, value: Buffer) {
-        self.0.set(key, value);
+        self.0.put(key, value);
     }
 
     #[napi]
@@ -124,7 +125,7 @@ impl Chain {
             (None, Some(revision)) => Revision::new(revision.cast_unsigned()).into(),
             (None, None) => Expectation::Absent,
         };
-        self.0.add(|parts| parts.read(key, expected)).map_err(to_error)
+        self.0.add(|parts| parts.expect(key, expected)).map_err(to_error)
     }
 
     #[napi]
@@ -136,7 +137,7 @@ impl Chain {
         lease_name: Option<String>,
     ) -> napi::Result<()> {
         let expiry = expiry_of(ttl_ms, lease_name).map_err(to_error)?;
-        self.0.add(|parts| parts.write_expiring(key, value, expiry)).map_err(to_error)
+        self.0.add(|parts| parts.put_expiring(key, value, expiry)).map_err(to_error)
     }
 
     #[napi]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aspen_bindings::{CallKind, Connection, Ran, Stream, lease, watch_from};
-use aspen_client::{Expiry, KeyRange, Manifest, ScanOptions, after};
+use aspen_client::{Expiry, KeyRange, Manifest, ReadAt, ScanOptions};
 use aspen_core::function::{FunctionSignature, Type};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
@@ -164,7 +164,11 @@ impl Client {
     ) -> PyResult<Py<PyAny>> {
         let (connection, prefix) = (self.connection.get(py)?.clone(), bytes_of(prefix)?);
         let (reverse, keys_only, snapshot) = flags;
-        let options = ScanOptions { limit, reverse, keys_only, snapshot, ..ScanOptions::default() };
+        let options = ScanOptions::default()
+            .limit((limit > 0).then_some(limit))
+            .reverse(reverse)
+            .keys_only(keys_only)
+            .at(if snapshot { ReadAt::Snapshot } else { ReadAt::Latest });
         run(py, event_loop, async move {
             let scan = Stream::scan(connection, prefix, options).await?;
             Ok(answer(move |py| Ok(Py::new(py, Scan::new(scan))?.into_any())))
@@ -205,7 +209,7 @@ impl Client {
         let component = bytes_of(component)?;
         let (client, manifests) = (self.open(py)?, self.manifests.clone());
         run(py, event_loop, async move {
-            let hash = client.upload(&name, component).await?;
+            let hash = client.functions().upload(&name, component).await?;
             manifests.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
             Ok(answer(move |py| Ok(hash.to_string().into_pyobject(py)?.into_any().unbind())))
         })
@@ -220,7 +224,7 @@ impl Client {
     ) -> PyResult<Py<PyAny>> {
         let (client, key, ttl) = (self.open(py)?, bytes_of(key)?, seconds(ttl)?);
         run(py, event_loop, async move {
-            let lease = client.grant_lease(key, ttl).await?.id.to_string();
+            let lease = client.leases().grant(key, ttl).await?.id.to_string();
             Ok(answer(move |py| Ok(lease.into_pyobject(py)?.into_any().unbind())))
         })
     }
@@ -233,7 +237,7 @@ impl Client {
     ) -> PyResult<Py<PyAny>> {
         let (client, lease) = (self.open(py)?, read_lease(py, lease)?);
         run(py, event_loop, async move {
-            client.keep_alive(lease).await?;
+            client.leases().keep_alive(lease).await?;
             Ok(answer(|py| Ok(py.None())))
         })
     }
@@ -246,7 +250,7 @@ impl Client {
     ) -> PyResult<Py<PyAny>> {
         let (client, lease) = (self.open(py)?, read_lease(py, lease)?);
         run(py, event_loop, async move {
-            let keys = client.revoke_lease(lease).await?;
+            let keys = client.leases().revoke(lease).await?;
             Ok(answer(move |py| Ok(keys.into_pyobject(py)?.into_any().unbind())))
         })
     }
@@ -260,7 +264,7 @@ impl Client {
     ) -> PyResult<Py<PyAny>> {
         let (client, manifests) = (self.open(py)?, self.manifests.clone());
         run(py, event_loop, async move {
-            let manifest = client.describe(&component).await?;
+            let manifest = client.functions().describe(&component).await?;
             let functions: Vec<String> =
                 manifest.functions.iter().map(ToString::to_string).collect();
             let mut known = manifests.lock().unwrap_or_else(PoisonError::into_inner);
@@ -348,7 +352,7 @@ impl Client {
 pub fn expiry_of(py: Python<'_>, (ttl, lease): (Option<f64>, Option<String>)) -> PyResult<Expiry> {
     match (ttl, lease) {
         (None, None) => Ok(Expiry::Never),
-        (Some(ttl), None) => Ok(after(seconds(ttl)?)),
+        (Some(ttl), None) => Ok(aspen_client::ttl(seconds(ttl)?)),
         (None, Some(lease)) => Ok(read_lease(py, &lease)?.into()),
         (Some(_), Some(_)) => {
             Err(PyTypeError::new_err("a key has a time to live or a lease, not both"))

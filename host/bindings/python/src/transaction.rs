@@ -50,7 +50,7 @@ impl Attempts {
         let (attempts, transaction) =
             (self.0.get(py)?.clone(), transaction.get().0.get(py)?.clone());
         run(py, event_loop, async move {
-            let result = if has_failed { Err(transaction.give_up("")) } else { Ok(()) };
+            let result = if has_failed { Err(transaction.abort("")) } else { Ok(()) };
             let ended = attempts.lock().await.end(&transaction, result).await;
             let revision = match ended {
                 Ok(reply) => reply.map(|reply| reply.revision.get()),
@@ -93,7 +93,7 @@ impl Transaction {
         let (transaction, range) =
             (self.0.get(py)?.clone(), aspen_client::KeyRange::prefix(bytes_of(prefix)?));
         run(py, event_loop, async move {
-            let found = transaction.scan(range, limit).await?;
+            let found = transaction.scan(range, Some(limit).filter(|limit| *limit > 0)).await?;
             Ok(answer(move |py| {
                 let pair = |(key, value): &(aspen_client::Key, aspen_client::Value)| {
                     (to_bytes(py, key.as_bytes()), to_bytes(py, value.as_bytes()))
@@ -109,7 +109,7 @@ impl Transaction {
         key: &Bound<'_, PyAny>,
         value: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
-        self.0.get(py)?.set(bytes_of(key)?, bytes_of(value)?);
+        self.0.get(py)?.put(bytes_of(key)?, bytes_of(value)?);
         Ok(())
     }
 
@@ -145,7 +145,7 @@ impl Chain {
             (None, None) => Expectation::Absent,
         };
         let key = bytes_of(key)?;
-        let added = self.0.get(py)?.add(|parts| parts.read(key, expected));
+        let added = self.0.get(py)?.add(|parts| parts.expect(key, expected));
         added.map_err(|error| Failure::from(error).into_error(py))
     }
 
@@ -157,7 +157,7 @@ impl Chain {
         expiry: (Option<f64>, Option<String>),
     ) -> PyResult<()> {
         let (key, value, expiry) = (bytes_of(key)?, bytes_of(value)?, expiry_of(py, expiry)?);
-        let added = self.0.get(py)?.add(|parts| parts.write_expiring(key, value, expiry));
+        let added = self.0.get(py)?.add(|parts| parts.put_expiring(key, value, expiry));
         added.map_err(|error| Failure::from(error).into_error(py))
     }
 

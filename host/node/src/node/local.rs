@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use aspen_client::{
-    CallError, CallReply, Client, Commit, ConnectError, KeyRange, KeyValueStore, Options, Record,
-    RequestError, ScanOptions, Transact, Val, WriteError, WriteReply,
+    CallReply, Client, Commit, Error, KeyRange, KeyValueStore, Options, Record, ScanOptions,
+    Transact, Val, WriteReply,
 };
 use aspen_core::view::Item;
 use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
@@ -22,7 +22,7 @@ use crate::node::lifecycle::{ShardedRaftNode, handle};
 impl ShardedRaftNode {
     /// Returns an in-process client for this node's cluster, creating it on first use. This node or
     /// another running node must have the placement map.
-    pub async fn client(&self) -> Result<Client, ConnectError> {
+    pub async fn client(&self) -> Result<Client, Error> {
         let make = async {
             let opener = self.local().opener();
             let (own, transport) = (opener.identity.address, opener.transport.clone());
@@ -30,7 +30,7 @@ impl ShardedRaftNode {
             let local = LocalTransport { own, node, transport, looks };
             // The client discovers peers from this node, and prefers it for requests that any node
             // can serve.
-            Client::over(Arc::new(local), vec![own], Options::default()).await
+            Client::with_transport(Arc::new(local), vec![own], Options::default()).await
         };
         self.own_client().get_or_try_init(|| make).await.cloned()
     }
@@ -111,35 +111,25 @@ impl Transport for NoNetwork {
     }
 }
 
-impl ShardedRaftNode {
-    async fn at_hand(&self) -> Result<Client, RequestError> {
-        self.client().await.map_err(|error| match error {
-            ConnectError::Request { source } => source,
-            // Ticket and socket errors cannot occur in a local client.
-            _ => RequestError::Protocol,
-        })
-    }
-}
-
 impl KeyValueStore for ShardedRaftNode {
-    async fn get(&self, key: &[u8]) -> Result<Option<Record>, RequestError> {
-        self.at_hand().await?.get(key).await
+    async fn get(&self, key: &[u8]) -> Result<Option<Record>, Error> {
+        self.client().await?.get(key).await
     }
 
-    async fn scan(&self, range: KeyRange, options: ScanOptions) -> Result<Vec<Item>, RequestError> {
-        self.at_hand().await?.scan(range, options).await
+    async fn scan(&self, range: KeyRange, options: ScanOptions) -> Result<Vec<Item>, Error> {
+        self.client().await?.scan_all(range, options).await
     }
 
-    async fn put(&self, key: &[u8], value: &[u8]) -> Result<WriteReply, WriteError> {
-        self.at_hand().await?.put(key, value).await
+    async fn put(&self, key: &[u8], value: &[u8]) -> Result<WriteReply, Error> {
+        self.client().await?.put(key, value).await
     }
 
-    async fn delete(&self, key: &[u8]) -> Result<WriteReply, WriteError> {
-        self.at_hand().await?.delete(key).await
+    async fn delete(&self, key: &[u8]) -> Result<WriteReply, Error> {
+        self.client().await?.delete(key).await
     }
 
-    async fn write(&self, transact: Transact) -> Result<Commit, WriteError> {
-        self.at_hand().await?.write(transact).await
+    async fn write(&self, transact: Transact) -> Result<Commit, Error> {
+        self.client().await?.commit(transact).await
     }
 
     async fn call(
@@ -148,7 +138,7 @@ impl KeyValueStore for ShardedRaftNode {
         function: &str,
         key: &[u8],
         args: &[Val],
-    ) -> Result<CallReply, CallError> {
-        self.at_hand().await?.call(component, function, key, args).await
+    ) -> Result<CallReply, Error> {
+        self.client().await?.call(component, function, key, args).await
     }
 }

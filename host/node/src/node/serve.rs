@@ -41,6 +41,7 @@ use crate::replication::LocalNode;
 struct RequestFacts {
     bytes: usize,
     shard: Option<ShardId>,
+    is_mutation: bool,
     /// Held until the response is built; see `access/grants.rs`.
     client: Option<Arc<KnownClient>>,
     /// The prefix meters that the request is charged to.
@@ -74,11 +75,12 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
     }
     client.account.hold(encoded).unwrap_or_else(|| {
         // The session stores a write's outcome, so the client can retry.
-        let error = match message {
-            Response::Outcome(_) => ErrorReply::OutcomeUnknown,
-            _ => ErrorReply::Unavailable {
+        let error = if facts.is_mutation {
+            ErrorReply::OutcomeUnknown
+        } else {
+            ErrorReply::Unavailable {
                 reason: "this principal has too many unread responses".into(),
-            },
+            }
         };
         encode(&Timed { time, message: Response::Error(error) })
     })
@@ -93,7 +95,7 @@ async fn measured(
 ) -> Result<Response, ErrorReply> {
     let (from, begun, shard, kind) =
         (origin.id, Instant::now(), request.shard(), kind_of(&request));
-    facts.shard = shard;
+    (facts.shard, facts.is_mutation) = (shard, request.is_mutation());
     let function = features.recorder.logs_slow().then(|| function_of(&request));
     let span = span_of(from, kind, shard, &request);
     let result = authorized(features, origin, time, request, facts).instrument(span.clone()).await;
@@ -177,9 +179,11 @@ async fn authorized(
         Err(error) => redactor.error(error),
     }
     // Check again: the request may have been long, like a watch, or the machine may have stalled.
-    access::check_not_expired(&features.node, client)?;
+    // Any error other than `OutcomeUnknown` would imply that a write was not applied.
+    let withheld = |error| if facts.is_mutation { ErrorReply::OutcomeUnknown } else { error };
+    access::check_not_expired(&features.node, client).map_err(withheld)?;
     if needs_list && result.is_ok() {
-        access::ensure_current(&features.access).await?;
+        access::ensure_current(&features.access).await.map_err(withheld)?;
     }
     result
 }
@@ -202,8 +206,12 @@ async fn audited(
     let change = change_of(&request);
     if let Some(change) = &change {
         let protocol = features.protocol.load(Ordering::Relaxed);
-        Box::pin(administration::before(&features.access, sender, protocol, &request, change))
-            .await?;
+        let before = administration::before(&features.access, sender, protocol, &request, change);
+        Box::pin(before).await.map_err(|error| match error {
+            // Only the audit event is in doubt; the change itself has not been proposed.
+            ErrorReply::OutcomeUnknown => crate::replication::system::silent(),
+            error => error,
+        })?;
     }
     follow(&features.node, sender, &request, time).await;
     if let Some(shard) = competing_shard(&request) {

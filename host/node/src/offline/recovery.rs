@@ -110,7 +110,7 @@ pub async fn recover(
                 }
                 Err(error) => {
                     present.remove(&node.get());
-                    unreadable.push((node, shard, aspen_client::text_of(&error)));
+                    unreadable.push((node, shard, aspen_core::error_text::text_of(&error)));
                 }
             }
         }

@@ -69,7 +69,8 @@ pub async fn latest<T: Default + DeserializeOwned>(
     stored(node, name).ok().flatten().ok_or_else(silent)
 }
 
-fn silent() -> ErrorReply {
+/// Returns the error for an unavailable system group.
+pub fn silent() -> ErrorReply {
     ErrorReply::Unavailable { reason: "the system group is not responding".into() }
 }
 
@@ -125,15 +126,20 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     change: impl Fn(&mut T, &mut Vec<WriteOp>, &mut Vec<Read>) -> Result<bool, ErrorReply>,
 ) -> Result<SystemValue<T>, ErrorReply> {
     let until = Instant::now() + MAP_WAIT;
-    let mut newest = 0;
+    let (mut newest, mut has_proposed) = (0, false);
+    // A proposal may have committed even if its reply was lost or reported a conflict.
+    let failed =
+        |error, has_proposed| if has_proposed { ErrorReply::OutcomeUnknown } else { error };
     loop {
         if let Some(SystemValue { epoch, value }) = stored_since::<T>(node, name, newest).await {
             let (mut next, mut writes) = (value.clone(), vec![]);
             let mut reads = vec![unchanged(name, epoch)];
-            if !change(&mut next, &mut writes, &mut reads)? {
+            let is_changed = change(&mut next, &mut writes, &mut reads);
+            if !is_changed.map_err(|error| failed(error, has_proposed))? {
                 return Ok(SystemValue { epoch, value });
             }
-            writes.push(write_of(name, &next)?);
+            writes.push(write_of(name, &next).map_err(|error| failed(error, has_proposed))?);
+            has_proposed = true;
             let transact = Transact { reads, ..Transact::writes(writes) };
             let propose = LeaderRequest::Propose(Command::Transact(transact));
             let left = until.saturating_duration_since(Instant::now());
@@ -151,7 +157,7 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
             }
         }
         if Instant::now() >= until || node.is_stopping() {
-            return Err(silent());
+            return Err(failed(silent(), has_proposed));
         }
     }
 }

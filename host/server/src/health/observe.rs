@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use aspen_client::{Client, ConsumerProgress, PeerAddr, RequestError, Timestamp};
+use aspen_client::{Client, ConsumerProgress, Error, PeerAddr, Timestamp};
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
 use aspen_protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use tokio::time::{Instant, sleep, timeout};
@@ -25,7 +25,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 pub struct Observation {
     pub info: ClusterInfo,
     /// Each node's latest response.
-    pub answers: Vec<(PeerAddr, Result<NodeStatus, RequestError>)>,
+    pub answers: Vec<(PeerAddr, Result<NodeStatus, Error>)>,
     stalled: Vec<(NodeId, ShardId)>,
     consumers: Vec<(String, ConsumerProgress)>,
     now: Timestamp,
@@ -39,11 +39,11 @@ impl Observation {
     ///
     /// # Errors
     /// If no node returns the placement map.
-    pub async fn of(client: &Client) -> Result<Observation, RequestError> {
+    pub async fn of(client: &Client) -> Result<Observation, Error> {
         let until = Instant::now() + SETTLE_WAIT;
         let mut lagging: Option<BTreeMap<(NodeId, ShardId), Position>> = None;
         loop {
-            let (info, answers) = (client.cluster().await?, client.status().await);
+            let (info, answers) = (client.admin().cluster().await?, client.admin().status().await);
             let nodes = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
             let diagnosis = Diagnosis::new(&info, nodes);
             let found = diagnosis.lagging().map(|(node, it, _)| ((node, it.shard), position(it)));
@@ -81,5 +81,9 @@ fn position(replica: &ReplicaStatus) -> Position {
 
 /// Returns no consumers to a client that may only observe: all other checks work without them.
 async fn consumers(client: &Client) -> Vec<(String, ConsumerProgress)> {
-    timeout(SETTLE_WAIT, client.consumers()).await.ok().and_then(Result::ok).unwrap_or_default()
+    timeout(SETTLE_WAIT, client.admin().consumers())
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .unwrap_or_default()
 }

@@ -77,7 +77,7 @@ impl Writer<'_> {
             self.text.push('\n');
         }
         self.docs(0, docs.as_ref());
-        self.line(0, "#[derive(Clone)]");
+        self.line(0, "#[derive(Clone, Debug)]");
         self.line(0, &format!("pub struct {client} {{"));
         self.lines(4, &["component: typed::Component,"]);
         self.lines(0, &["}", ""]);
@@ -98,7 +98,7 @@ impl Writer<'_> {
                 "",
                 "/// Asks the cluster whether the component has the functions that this was made \
                  for.",
-                "pub async fn check(&self) -> Result<(), typed::CheckError> {",
+                "pub async fn check(&self) -> Result<(), aspen_client::Error> {",
                 "    self.component.check(SIGNATURES).await",
                 "}",
             ],

@@ -63,7 +63,7 @@ pub async fn stored_alike(client: &Client, shards: u16) {
         let mut asked = 0;
         loop {
             asked += 1;
-            let verified = client.verify_shard(shard, |_| {}).await;
+            let verified = client.admin().verify_shard(shard, |_| {}).await;
             let verified = verified.unwrap_or_else(|error| panic!("replicas: {error}"));
             if verified.is_equal() {
                 break;

@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aspen_client::{
-    At, CallError, Client, Consistency, Item, Key, KeyRange, Record, RequestError, ScanOptions,
-    Timestamp, Transact, Transaction, TransactionBuilder, TransactionError, Val, Value, WatchFrom,
-    WatchOptions, WriteOp,
+    Client, Error, ErrorKind, Item, Key, KeyRange, ReadAt, Record, ScanOptions, Timestamp,
+    Transact, Transaction, TransactionBuilder, Val, Value, WatchFrom, WatchOptions, WriteOp,
 };
 use madsim::time::{sleep, timeout};
 
-use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, insist, is_outage};
 use crate::sim::workloads::backups;
 
 const ACCOUNTS: u64 = 8;
@@ -32,7 +31,7 @@ fn key(account: u64) -> String {
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.upload("bank", component.clone())).await;
+    insist(|| client.functions().upload("bank", component.clone())).await;
     for account in 0..ACCOUNTS {
         insist(|| client.put(key(account), CENTS.to_le_bytes())).await;
     }
@@ -56,27 +55,27 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     RunningWorkload { clients, check: Box::new(check) }
 }
 
-async fn balance(t: &Transaction, account: u64) -> Result<u64, TransactionError> {
+async fn balance(t: &Transaction, account: u64) -> Result<u64, Error> {
     let value = t.get(key(account)).await?.expect("accounts are open");
     Ok(u64::from_le_bytes(value.as_bytes().try_into().expect("a balance has 8 bytes")))
 }
 
 /// Like [`audit`], but scans a range on all shards and writes the result in the same transaction.
-async fn audit_range(client: &Client) -> Result<(u64, u64), TransactionError> {
+async fn audit_range(client: &Client) -> Result<(u64, u64), Error> {
     let audit = client.transact(|t| async move {
-        let accounts = t.scan(KeyRange::prefix("account/branch-"), 0).await?;
+        let accounts = t.scan(KeyRange::prefix("account/branch-"), None).await?;
         let cents = |(_, value): &(Key, Value)| {
             u64::from_le_bytes(value.as_bytes().try_into().expect("a balance has 8 bytes"))
         };
         let sum: u64 = accounts.iter().map(cents).sum();
-        t.set("audit", sum.to_le_bytes());
+        t.put("audit", sum.to_le_bytes());
         Ok((sum, accounts.len() as u64))
     });
     Ok(audit.await?.value)
 }
 
 /// The sum of all accounts, read from one snapshot.
-async fn audit(client: &Client) -> Result<u64, TransactionError> {
+async fn audit(client: &Client) -> Result<u64, Error> {
     let audit = client.transact(|t| async move {
         let mut sum = 0;
         for account in 0..ACCOUNTS {
@@ -88,8 +87,8 @@ async fn audit(client: &Client) -> Result<u64, TransactionError> {
 }
 
 /// As [`audit`], by one read of all accounts.
-async fn audit_read(client: &Client) -> Result<u64, RequestError> {
-    let read = client.read((0..ACCOUNTS).map(key), Consistency::Linearizable).await?;
+async fn audit_read(client: &Client) -> Result<u64, Error> {
+    let read = client.get_many((0..ACCOUNTS).map(key), ReadAt::Latest).await?;
     let cents = |record: &Option<Record>| {
         let record = record.as_ref().expect("accounts are open");
         u64::from_le_bytes(record.value.as_bytes().try_into().expect("a balance has 8 bytes"))
@@ -144,13 +143,13 @@ async fn work(worker: Worker) {
 /// Audits with a consistent scan, either current or as of a few seconds ago.
 async fn scan(worker: &Worker) {
     let options = match rand::random_bool(0.5) {
-        true => ScanOptions { snapshot: true, ..ScanOptions::default() },
+        true => ScanOptions::default().at(ReadAt::Snapshot),
         false => match past(worker).await {
-            Some(at) => ScanOptions { at: Some(at), ..ScanOptions::default() },
+            Some(at) => ScanOptions::default().at(at),
             None => return,
         },
     };
-    match worker.client.scan(KeyRange::prefix("account/branch-"), options).await {
+    match worker.client.scan_all(KeyRange::prefix("account/branch-"), options).await {
         Ok(items) => {
             let cents = |item: &Item| {
                 let value = item.record.value.as_bytes().try_into();
@@ -165,26 +164,26 @@ async fn scan(worker: &Worker) {
 }
 
 /// Returns a timestamp within the last few seconds of some shard's clock.
-async fn past(worker: &Worker) -> Option<At> {
+async fn past(worker: &Worker) -> Option<ReadAt> {
     let key = Key::try_from(format!("time/{}", rand::random::<u8>()).as_str()).ok()?;
-    let now = worker.client.write(Transact::writes([WriteOp::Delete { key }])).await.ok()?.time;
+    let now = worker.client.commit(Transact::writes([WriteOp::Delete { key }])).await.ok()?.time;
     let ago = rand::random_range(0..2_000);
-    Some(At::Time(Timestamp::new(now.get().saturating_sub(ago))))
+    Some(ReadAt::Time(Timestamp::new(now.get().saturating_sub(ago))))
 }
 
 /// Maintains a copy of the balances from consistent cuts, and checks the total after each cut.
 async fn follow(worker: Worker) {
     let (mut cents, mut from) = (BTreeMap::new(), WatchFrom::Start);
     while worker.continues().await {
-        let options = WatchOptions { from: from.clone(), ..WatchOptions::default() };
+        let options = WatchOptions::default().from(from.clone());
         let range = KeyRange::prefix("account/branch-");
-        let Ok(mut cuts) = worker.client.watch_cuts(range, options).await else { continue };
+        let Ok(mut cuts) = worker.client.watch_ordered(range, options).await else { continue };
         for _ in 0..rand::random_range(1..20) {
-            let cut = match timeout(Duration::from_secs(1), cuts.next()).await {
+            let cut = match timeout(Duration::from_secs(1), cuts.recv()).await {
                 Ok(Ok(cut)) => cut,
                 Ok(Err(error)) => {
                     // Runs with large values retain no changes.
-                    let is_gone = matches!(error, RequestError::Compacted { horizon: Some(_), .. });
+                    let is_gone = error.horizon().is_some();
                     assert!(!is_gone, "cuts: changes are missing: {error}");
                     break;
                 }
@@ -238,14 +237,14 @@ async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     }
     let found = match at.is_some() || rand::random_bool(0.5) {
         true => {
-            let options = ScanOptions { snapshot: at.is_none(), at, ..ScanOptions::default() };
-            let scan = worker.client.scan(KeyRange::prefix("note/"), options).await;
+            let options = ScanOptions::default().at(at.unwrap_or(ReadAt::Snapshot));
+            let scan = worker.client.scan_all(KeyRange::prefix("note/"), options).await;
             scan.map(|items| items.into_iter().map(|item| item.key).collect())
                 .map_err(|error| error.to_string())
         }
         false => {
             let all = worker.client.transact(|t| async move {
-                let items = t.scan(KeyRange::prefix("note/"), 0).await?;
+                let items = t.scan(KeyRange::prefix("note/"), None).await?;
                 Ok(items.into_iter().map(|(key, _)| key).collect::<Vec<Key>>())
             });
             all.await.map(|all| all.value).map_err(|error| error.to_string())
@@ -269,10 +268,10 @@ async fn expire(client: &Client) {
         let keys = (0..1000).map(|n| format!("{{idle}}/{part}{n:03}"));
         let some = keys.fold(TransactionBuilder::new(), |some, key| some.write(key, ""));
         let some = some.build().expect("within the limits");
-        insist(|| client.write(some.clone())).await;
+        insist(|| client.commit(some.clone())).await;
     }
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let mut scan = insist(|| client.scan_stream(KeyRange::prefix("{idle}/"), options)).await;
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut scan = insist(|| client.scan(KeyRange::prefix("{idle}/"), options)).await;
     // The first page is already requested, and its retries keep the view alive.
     sleep(PATIENCE + Duration::from_secs(62)).await;
     // At most two pages were fetched earlier.
@@ -283,15 +282,18 @@ async fn expire(client: &Client) {
             Err(error) => break error,
         }
     };
-    assert!(matches!(lost, RequestError::ViewLost { .. }) && found <= 2000, "views: {lost}");
+    assert!(
+        lost.reply() == Some(&aspen_client::ErrorReply::ViewLost) && found <= 2000,
+        "views: {lost}"
+    );
 }
 
 async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
-    match worker.client.call_across("bank", "transfer", key(from), &args).await {
+    match worker.client.call_cross_shard("bank", "transfer", key(from), &args).await {
         Ok(_) => worker.note(format_args!("called {from} to {to} {cents}")),
         // Insufficient funds, a self-transfer, or an unknown outcome.
-        Err(error @ (CallError::Aborted { .. } | CallError::CallRequest { .. })) => {
+        Err(error) if error.kind() == ErrorKind::FunctionError || is_outage(&error) => {
             worker.note(format_args!("called {from} to {to} {cents}: {error}"));
         }
         Err(error) => panic!("branches: a transfer cannot end so: {error}"),
@@ -301,9 +303,9 @@ async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
 async fn transact(worker: &Worker, from: u64, to: u64, cents: u64) {
     let done = worker.client.transact(|t| async move {
         let (has, had) = (balance(&t, from).await?, balance(&t, to).await?);
-        let Some(left) = has.checked_sub(cents) else { return Err(t.give_up("too few cents")) };
-        t.set(key(from), left.to_le_bytes());
-        t.set(key(to), (had + cents).to_le_bytes());
+        let Some(left) = has.checked_sub(cents) else { return Err(t.abort("too few cents")) };
+        t.put(key(from), left.to_le_bytes());
+        t.put(key(to), (had + cents).to_le_bytes());
         Ok(())
     });
     match done.await {

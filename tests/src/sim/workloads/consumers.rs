@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Consumer, ConsumerError, ConsumerOptions, KeyRange, ScanOptions, TransactionOutcome,
-    WatchFrom,
+    Client, Consumer, ConsumerOptions, Error, ErrorKind, KeyRange, ScanOptions, WatchFrom,
 };
 use madsim::time::{Instant, sleep, timeout};
 
@@ -49,7 +48,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
 
 fn consumer(client: &Client) -> Consumer {
     let takeover = Duration::from_secs(1);
-    let options = ConsumerOptions { from: WatchFrom::Start, takeover, ..Default::default() };
+    let options = ConsumerOptions::default().from(WatchFrom::Start).takeover_timeout(takeover);
     client.consumer("counting", KeyRange::prefix("consume/"), options).expect("the name is one")
 }
 
@@ -80,22 +79,19 @@ async fn work(worker: Worker) {
 }
 
 /// Counts the changes of the next change set. Returns the new count.
-async fn count(
-    client: &Client,
-    consumer: &mut Consumer,
-    is_slow: bool,
-) -> Result<u64, ConsumerError> {
-    let set = consumer.next().await?;
+async fn count(client: &Client, consumer: &mut Consumer, is_slow: bool) -> Result<u64, Error> {
+    let set = consumer.recv().await?;
     let seen = client.get(COUNTED).await?;
     if is_slow {
         sleep(Duration::from_millis(1_500)).await;
     }
     let counted = seen.as_ref().map_or(0, |seen| number(seen.value.as_bytes()));
     let counted = counted + set.changes.len() as u64;
-    let effects = client.transaction().read(COUNTED, &seen).write(COUNTED, counted.to_string());
-    let outcome = consumer.commit(effects).await?;
-    let is_done = matches!(outcome, TransactionOutcome::Committed(_));
-    assert!(is_done, "consumers: another worker counted, and the cursor stood still");
+    let effects = client.transaction().expect(COUNTED, &seen).put(COUNTED, counted.to_string());
+    let outcome = consumer.commit(effects).await;
+    let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
+    assert!(!is_conflict, "consumers: another worker counted without advancing the cursor");
+    outcome?;
     Ok(counted)
 }
 
@@ -104,8 +100,8 @@ fn number(text: &[u8]) -> u64 {
 }
 
 /// Returns the counted and actual numbers of changes. Requires that there are no concurrent writes.
-async fn look(client: &Client) -> Result<(u64, u64), aspen_client::RequestError> {
-    let mut scan = client.scan_stream(KeyRange::prefix("co"), ScanOptions::default()).await?;
+async fn look(client: &Client) -> Result<(u64, u64), aspen_client::Error> {
+    let mut scan = client.scan(KeyRange::prefix("co"), ScanOptions::default()).await?;
     let (mut counted, mut written) = (0, 0);
     while let Some(items) = scan.next_page().await? {
         for item in items {

@@ -10,7 +10,9 @@ use crate::sim::invariants::acknowledged::Tally;
 use crate::sim::site::{RunningWorkload, Site, insist};
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
-    let options = Options { limit: Duration::from_secs(10), attempt: Duration::from_millis(700) };
+    let options = Options::default()
+        .timeout(Duration::from_secs(10))
+        .attempt_timeout(Duration::from_millis(700));
     let (mut clients, mut tallies, until) = (vec![], vec![], site.until);
     for number in 101..=200 {
         let (key, tally) = (format!("crowd/{number}"), Tally::default());

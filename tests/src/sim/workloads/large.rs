@@ -92,7 +92,7 @@ async fn work(worker: Worker, key: String, possible: Possible, retention: Retent
             return;
         }
         sleep(PAUSE).await;
-        is_retained = is_retained || worker.client.retain(retention).await.is_ok();
+        is_retained = is_retained || worker.client.admin().set_retention(retention).await.is_ok();
         let length = match rand::random_range(0..8) {
             0 => None,
             // Sizes that the log may round up.

@@ -50,7 +50,7 @@ async fn work(worker: Worker, lists: Vec<ListTally>, next: Arc<AtomicU64>) {
                 let list = t.get(key(write)).await?;
                 let mut longer = list.as_ref().map_or(vec![], elements);
                 longer.push(element);
-                t.set(key(write), longer.join(" "));
+                t.put(key(write), longer.join(" "));
                 Ok((seen, longer))
             }
         });

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use aspen_client::{Client, Key, KeyRange, ScanOptions, TransactionError};
+use aspen_client::{Client, Error, Key, KeyRange, ScanOptions};
 
 use crate::sim::site::{RunningWorkload, Site, Worker, insist};
 
@@ -14,7 +14,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             let range = || KeyRange::prefix(PREFIX);
-            let drawn = insist(|| client.scan(range(), ScanOptions::default())).await;
+            let drawn = insist(|| client.scan_all(range(), ScanOptions::default())).await;
             let numbers: BTreeSet<u64> = drawn.iter().map(|item| number(&item.key)).collect();
             assert_eq!(numbers.len(), drawn.len(), "numbers: one was drawn twice");
             let lowest = numbers.first().map_or(0, |lowest| HIGHEST - lowest + 1);
@@ -40,12 +40,12 @@ async fn work(worker: Worker) {
     }
 }
 
-async fn draw(client: &Client) -> Result<u64, TransactionError> {
+async fn draw(client: &Client) -> Result<u64, Error> {
     let own: u64 = rand::random();
     let drawn = client.transact(|t| async move {
-        let lowest = t.scan(KeyRange::prefix(PREFIX), 1).await?;
+        let lowest = t.scan(KeyRange::prefix(PREFIX), Some(1)).await?;
         let next = lowest.first().map_or(HIGHEST, |(key, _)| number(key) - 1);
-        t.set(format!("{PREFIX}{next:016x}/{own:016x}"), "");
+        t.put(format!("{PREFIX}{next:016x}/{own:016x}"), "");
         Ok(next)
     });
     Ok(drawn.await?.value)

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_client::{
-    At, ChangeSet, Client, Expectation, Key, KeyRange, Read, RequestError, ScanOptions, Timestamp,
-    Transact, Value, Watch, WatchFrom, WatchOptions, WriteError, WriteOp,
+    ChangeSet, Client, Error, ErrorKind, Expectation, Key, KeyRange, Read, ReadAt, ScanOptions,
+    Timestamp, Transact, Value, Watch, WatchFrom, WatchOptions, WriteOp,
 };
 use madsim::time::timeout;
 
@@ -81,15 +81,17 @@ async fn write(worker: Worker, notes: SharedNotes) {
             Transact::writes([key.clone()].into_iter().chain((kind == 0).then(any_key)).map(set));
         transaction.reads.extend((kind == 1).then(|| Read::key(key, Expectation::Absent)));
         transaction.return_values = true;
-        match worker.client.write(transaction).await {
+        match worker.client.commit(transaction).await {
             Ok(commit) => {
                 let mut notes = notes.lock();
                 notes.causes.extend(seen.drain(..).map(|seen| (seen, commit.time)));
                 notes.commits.push((value.clone(), commit.time));
                 seen.push(value);
             }
-            Err(WriteError::Conflict { conflicts, .. }) => {
-                seen.extend(conflicts.into_iter().filter_map(|it| Some(it.record?.value)));
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                seen.extend(
+                    error.conflicts().iter().filter_map(|it| Some(it.record.clone()?.value)),
+                );
             }
             // The change log reveals whether the write was applied.
             Err(_) => {}
@@ -110,9 +112,9 @@ async fn read(worker: Worker, notes: SharedNotes) {
     }
 }
 
-async fn scan(client: &Client, time: Timestamp, notes: &SharedNotes) -> Result<(), RequestError> {
-    let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
-    let items = client.scan(range(), options).await?;
+async fn scan(client: &Client, time: Timestamp, notes: &SharedNotes) -> Result<(), Error> {
+    let options = ScanOptions::default().at(ReadAt::Time(time));
+    let items = client.scan_all(range(), options).await?;
     let state = items.into_iter().map(|item| (item.key, item.record.value)).collect();
     notes.lock().states.push((time, state, "a scan"));
     Ok(())
@@ -131,8 +133,8 @@ async fn follow(worker: Worker, notes: SharedNotes) {
     }
 }
 
-async fn open(client: &Client, from: WatchFrom) -> Result<Watch, RequestError> {
-    client.watch(range(), WatchOptions { from, ..WatchOptions::default() }).await
+async fn open(client: &Client, from: WatchFrom) -> Result<Watch, Error> {
+    client.watch(range(), WatchOptions::default().from(from)).await
 }
 
 /// Adds the changes up to a new watermark to `sets` and returns its timestamp.
@@ -140,15 +142,15 @@ async fn catch_up(
     client: &Client,
     watch: &mut Watch,
     sets: &mut Vec<ChangeSet>,
-) -> Result<Timestamp, RequestError> {
-    let mark = client.mark(range()).await?;
-    while let Some(set) = watch.next_until(&mark).await? {
+) -> Result<Timestamp, Error> {
+    let mark = client.watermark(range()).await?;
+    while let Some(set) = watch.recv_until(&mark).await? {
         sets.push(set);
     }
     Ok(mark.time)
 }
 
-async fn everything(client: &Client) -> Result<Vec<ChangeSet>, RequestError> {
+async fn everything(client: &Client) -> Result<Vec<ChangeSet>, Error> {
     let mut sets = vec![];
     catch_up(client, &mut open(client, WatchFrom::Start).await?, &mut sets).await?;
     Ok(sets)

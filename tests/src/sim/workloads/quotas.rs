@@ -11,7 +11,7 @@ const LIMIT: QuotaLimit = QuotaLimit { keys: Some(12), bytes: Some(400) };
 
 pub async fn prepare(client: &Client) {
     let prefix = "quota/*".parse().expect("it is a pattern");
-    insist(|| client.set_quota(&prefix, Some(LIMIT))).await;
+    insist(|| client.admin().set_quota(&prefix, Some(LIMIT))).await;
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -19,12 +19,12 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             let stored = async || {
-                let scan = || client.scan(KeyRange::prefix("quota/"), ScanOptions::default());
+                let scan = || client.scan_all(KeyRange::prefix("quota/"), ScanOptions::default());
                 insist(scan).await
             };
             // A write with an unknown outcome may still be applied.
             loop {
-                let (items, quotas) = (stored().await, insist(|| client.quotas()).await);
+                let (items, quotas) = (stored().await, insist(|| client.admin().quotas()).await);
                 if items == stored().await {
                     let each = items
                         .iter()
@@ -47,13 +47,13 @@ async fn work(worker: Worker) {
     while worker.continues().await {
         let txn = worker.client.transaction();
         let txn = match rand::random_range(0..3) {
-            0 => txn.write(key(), value()),
-            1 => txn.write(key(), value()).write(key(), value()),
+            0 => txn.put(key(), value()),
+            1 => txn.put(key(), value()).put(key(), value()),
             _ => txn.delete(key()).delete(key()).delete(key()),
         };
         if let Err(error) = txn.commit().await {
             worker.note(format_args!("writes nothing: {error}"));
-        } else if let Ok(quotas) = worker.client.quotas().await {
+        } else if let Ok(quotas) = worker.client.admin().quotas().await {
             assert!(quotas[0].fullest_percent <= 100, "quotas: a shard holds more than its share");
         }
     }

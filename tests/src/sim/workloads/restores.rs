@@ -12,8 +12,8 @@ use aspen_backup::{
     self as backup, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable,
 };
 use aspen_client::{
-    At, Client, FirstRun, Item, KeyRange, Lease, LeaseId, ScanOptions, ScheduledCall, Timestamp,
-    after,
+    Client, FirstRun, Item, KeyRange, Lease, LeaseId, ReadAt, ScanOptions, ScheduledCall,
+    Timestamp, ttl,
 };
 use aspen_core::state::QuotaLimit;
 use bytes::Bytes;
@@ -61,14 +61,14 @@ async fn write(worker: Worker) {
         let txn = worker.client.transaction();
         let txn = match rand::random_range(0..8) {
             0 => txn.delete(key("saved")),
-            1 => txn.write_expiring(key("saved"), value(), after(DAY)),
-            2 => txn.write_expiring(key("brief"), value(), after(Duration::from_millis(700))),
+            1 => txn.put_expiring(key("saved"), value(), ttl(DAY)),
+            2 => txn.put_expiring(key("brief"), value(), ttl(Duration::from_millis(700))),
             3 => {
                 let key = key("saved");
-                let Ok(lease) = worker.client.grant_lease(&key, DAY).await else { continue };
-                txn.write_expiring(key, value(), lease.into())
+                let Ok(lease) = worker.client.leases().grant(&key, DAY).await else { continue };
+                txn.put_expiring(key, value(), lease.into())
             }
-            _ => txn.write(key("saved"), value()).write(key("saved"), value()),
+            _ => txn.put(key("saved"), value()).put(key("saved"), value()),
         };
         if let Err(error) = txn.commit().await {
             worker.note(format_args!("may not have written: {error}"));
@@ -80,7 +80,7 @@ async fn write(worker: Worker) {
 /// first.
 async fn change_catalog(worker: Worker, bank: Bytes) {
     let (client, prefix) = (&worker.client, "{step}unused/*".parse().expect("it is a pattern"));
-    let component = insist(|| client.upload("kept", bank.clone())).await;
+    let component = insist(|| client.functions().upload("kept", bank.clone())).await;
     let call = ScheduledCall::new("kept", "touch", STEP, &[]).expect("the call is small");
     let later = FirstRun::After(DAY.as_millis() as u64);
     let mut step = 0;
@@ -89,11 +89,13 @@ async fn change_catalog(worker: Worker, bank: Bytes) {
         insist(|| client.put(STEP, step.to_string())).await;
         let limit = QuotaLimit { keys: Some(step), bytes: None };
         match step % 5 {
-            1 => insist(|| client.set_quota(&prefix, Some(limit))).await,
-            2 => insist(|| client.point("brief", component)).await,
-            3 => drop(insist(|| client.schedule("brief", call.clone(), later, None)).await),
-            4 => drop(insist(|| client.unschedule("brief", STEP)).await),
-            _ => drop(insist(|| client.remove_name("brief")).await),
+            1 => insist(|| client.admin().set_quota(&prefix, Some(limit))).await,
+            2 => insist(|| client.functions().set_alias("brief", component)).await,
+            3 => drop(
+                insist(|| client.functions().schedule("brief", call.clone(), later, None)).await,
+            ),
+            4 => drop(insist(|| client.functions().unschedule("brief", STEP)).await),
+            _ => drop(insist(|| client.functions().remove_alias("brief")).await),
         }
     }
 }
@@ -102,15 +104,15 @@ async fn change_catalog(worker: Worker, bank: Bytes) {
 async fn compare_catalog(client: &Client) {
     let Some(step) = insist(|| client.get(STEP)).await else { return };
     let step: u64 = String::from_utf8_lossy(step.value.as_bytes()).parse().unwrap();
-    let quota = insist(|| client.quotas()).await.pop().and_then(|quota| quota.limit.keys);
+    let quota = insist(|| client.admin().quotas()).await.pop().and_then(|quota| quota.limit.keys);
     let has_name =
-        insist(|| client.components()).await.iter().any(|it| it.name.as_str() == "brief");
-    let found = (quota, has_name, !insist(|| client.schedules()).await.is_empty());
+        insist(|| client.functions().list()).await.iter().any(|it| it.name.as_str() == "brief");
+    let found = (quota, has_name, !insist(|| client.functions().schedules()).await.is_empty());
     let after = |step: u64| {
         let quota = step.checked_sub(1).map(|before| step - before % 5);
         (quota, (2..=4).contains(&(step % 5)), step % 5 == 3)
     };
-    assert!(found == after(step) || found == after(step - 1), "restore: step {step} has {found:?}");
+    assert!(found == ttl(step) || found == ttl(step - 1), "restore: step {step} has {found:?}");
 }
 
 /// Runs a continuous backup and then kills it. Returns true if the directory has a restore point.
@@ -179,15 +181,15 @@ async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -
     let hash = moment.restore(store.node(), true, drop).await.unwrap();
     sleep(Duration::from_secs(2)).await;
     let saved = async |client: &Client, at| {
-        let options = ScanOptions { at, ..ScanOptions::default() };
-        let items = insist(|| client.scan(KeyRange::prefix("saved/"), options)).await;
+        let options = ScanOptions::default().at(at.unwrap_or_default());
+        let items = insist(|| client.scan_all(KeyRange::prefix("saved/"), options)).await;
         let kept = |Item { key, record }| {
             (key, record.value, record.version, record.lease != LeaseId::NONE)
         };
         items.into_iter().map(kept).collect::<Vec<_>>()
     };
     let (found, expected) =
-        (saved(&store.client(), None).await, saved(client, Some(At::Time(time))).await);
+        (saved(&store.client(), None).await, saved(client, Some(ReadAt::Time(time))).await);
     assert_eq!(found, expected, "restore: other keys on {shards} shards");
     compare_catalog(&store.client()).await;
     store.close().await;
@@ -211,10 +213,10 @@ async fn end_leases(client: &Client) {
     insist(|| client.delete_range(KeyRange::prefix("saved/"), drop)).await;
     for shard in client.router().all() {
         loop {
-            let (_, leases) = insist(|| client.leases(shard, LeaseId::NONE)).await;
+            let (_, leases) = insist(|| client.leases().list(shard, LeaseId::NONE)).await;
             let long = leases.iter().filter(|it| u128::from(it.ttl_ms) == DAY.as_millis());
             let ends: Vec<_> =
-                long.map(|it| client.revoke_lease(Lease { shard, id: it.lease })).collect();
+                long.map(|it| client.leases().revoke(Lease { shard, id: it.lease })).collect();
             if ends.is_empty() {
                 break;
             }

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use aspen_client::{Client, stale};
+use aspen_client::{Client, ReadAt};
 use madsim::time::Instant;
 
 use crate::sim::invariants::staleness::Acknowledgements;
@@ -53,7 +53,7 @@ async fn read(worker: Worker, writes: Writes) {
 async fn look(worker: &Worker, writes: &Writes) {
     let bound = Duration::from_millis([0, 100, 1_000][rand::random_range(0..3)]);
     let begun = Instant::now();
-    let Ok(read) = worker.client.read([KEY], stale(bound)).await else { return };
+    let Ok(read) = worker.client.get_many([KEY], ReadAt::Stale(bound)).await else { return };
     let found = read.records[0].as_ref().map_or(0, |record| {
         let text = String::from_utf8_lossy(record.value.as_bytes()).into_owned();
         text.parse().expect("a number was written")

@@ -5,9 +5,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use aspen_client::{CallError, Client, GuestFault, Val};
+use aspen_client::{Client, GuestFault, Val};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, insist, is_outage};
 
 const PREFIX: &str = "{stamps}";
 
@@ -15,7 +15,7 @@ const PREFIX: &str = "{stamps}";
 type Acknowledged = Arc<Mutex<Vec<(String, String)>>>;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
-    insist(|| client.upload("probe", site.components["probe"].clone())).await;
+    insist(|| client.functions().upload("probe", site.components["probe"].clone())).await;
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -49,7 +49,7 @@ async fn work(worker: Worker, acknowledged: Acknowledged) {
         let is_cross_shard = rand::random_bool(0.5);
         let reply = if is_cross_shard {
             let coordinator = format!("{{coordinator{}}}", rand::random_range(0..4));
-            worker.client.call_across("probe", "stamp", coordinator, &args).await
+            worker.client.call_cross_shard("probe", "stamp", coordinator, &args).await
         } else {
             worker.client.call("probe", "stamp", PREFIX, &args).await
         };
@@ -61,9 +61,11 @@ async fn work(worker: Worker, acknowledged: Acknowledged) {
                 worker.note(format_args!("stamp {id} by {source}"));
                 acknowledged.lock().unwrap().push((format!("{PREFIX}/{source}/{number}"), id));
             }
-            Err(CallError::Faulted { fault: GuestFault::RevisionUnknown, .. })
-                if is_cross_shard && source == "revision" => {}
-            Err(CallError::CallRequest { .. }) => worker.note(format_args!("stamp {id}: unknown")),
+            Err(error)
+                if error.fault() == Some(&GuestFault::RevisionUnknown)
+                    && is_cross_shard
+                    && source == "revision" => {}
+            Err(error) if is_outage(&error) => worker.note(format_args!("stamp {id}: unknown")),
             Err(error) => panic!("stamps: {id} by {source} must not fail: {error}"),
         }
     }

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aspen_client::{
-    ChangeSet, Client, KeyRange, RequestError, Revision, ScanOptions, ShardId, WatchFrom,
-    WatchOptions, WatchToken, after,
+    ChangeSet, Client, Error, KeyRange, ReadAt, Revision, ScanOptions, ShardId, WatchFrom,
+    WatchOptions, WatchToken, ttl,
 };
 use aspen_core::key::{Key, Value};
 use aspen_core::transaction::{Transact, WriteOp};
@@ -48,7 +48,7 @@ fn range() -> KeyRange {
 }
 
 fn options(from: WatchFrom) -> WatchOptions {
-    WatchOptions { from, before: true, keys_only: false }
+    WatchOptions::default().from(from).before(true)
 }
 
 async fn write(worker: Worker) {
@@ -62,8 +62,8 @@ async fn write(worker: Worker) {
         // Watchers see whatever was applied, even if the outcome is unknown.
         let _ = match rand::random_range(0..8) {
             0 | 1 => client.delete(key()).await.map(drop),
-            2 => client.put_expiring(key(), value, after(Duration::from_secs(1))).await.map(drop),
-            3 => client.write(Transact::writes([set(), set()])).await.map(drop),
+            2 => client.put_expiring(key(), value, ttl(Duration::from_secs(1))).await.map(drop),
+            3 => client.commit(Transact::writes([set(), set()])).await.map(drop),
             _ => client.put(key(), value).await.map(drop),
         };
     }
@@ -82,7 +82,7 @@ async fn watch(worker: Worker, copies: Copies) {
         let opened = worker.client.watch(range(), options(from.clone())).await;
         let Ok(mut watch) = opened.map_err(|error| check_error(&error)) else { continue };
         for _ in 0..rand::random_range(1..40) {
-            match timeout(Duration::from_millis(500), watch.next()).await {
+            match timeout(Duration::from_millis(500), watch.recv()).await {
                 Ok(Ok(set)) => copy.take(&set),
                 Ok(Err(error)) => check_error(&error),
                 Err(_) => {}
@@ -104,9 +104,9 @@ async fn watch(worker: Worker, copies: Copies) {
 }
 
 /// Reads a snapshot of the keys and the token for watching later changes.
-async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), RequestError> {
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let mut scan = client.scan_stream(range(), options).await?;
+async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), Error> {
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut scan = client.scan(range(), options).await?;
     let mut records = BTreeMap::new();
     while let Some(items) = scan.next_page().await? {
         records.extend(items.into_iter().map(|item| (item.key, item.record)));
@@ -116,8 +116,8 @@ async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), Re
 }
 
 /// Nodes may be unavailable, but no history is compacted during a run.
-fn check_error(error: &RequestError) {
-    let is_gone = matches!(error, RequestError::Compacted { .. } | RequestError::Refused { .. });
+fn check_error(error: &Error) {
+    let is_gone = error.reply().is_some();
     assert!(!is_gone, "watches: changes are missing: {error}");
 }
 
@@ -150,7 +150,7 @@ impl WatchCopy {
         let mut watch = insist(|| client.watch(range(), options(from.clone()))).await;
         let end = Instant::now() + PATIENCE;
         loop {
-            while let Ok(next) = timeout(SILENCE, watch.next()).await {
+            while let Ok(next) = timeout(SILENCE, watch.recv()).await {
                 match next {
                     Ok(set) => self.take(&set),
                     Err(error) => check_error(&error),

@@ -45,7 +45,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
         let row = rows.entry(label(owner)).or_default();
         row.iter_mut().zip(counts).for_each(|(most, count)| *most = count.max(*most));
     };
-    for (owner, held) in client.holdings().await?.into_iter().flatten() {
+    for (owner, held) in client.admin().holdings().await?.into_iter().flatten() {
         let Holdings {
             sessions,
             session_bytes,
@@ -61,8 +61,9 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
             [sessions, session_bytes, leases, schedules, names, uploads, prepares, views, 0],
         );
     }
-    let usage =
-        answers(client.usage().await)?.into_iter().flat_map(|(_, it)| it.unwrap_or_default());
+    let usage = answers(client.admin().usage().await)?
+        .into_iter()
+        .flat_map(|(_, it)| it.unwrap_or_default());
     for used in usage.filter(|used| used.connections > 0) {
         let owner = list.find(used.key).map_or(Owner::ADMIN, Owner::of);
         note(owner, [0, 0, 0, 0, 0, 0, 0, 0, used.connections]);
@@ -93,14 +94,15 @@ pub async fn release(
     leases: bool,
     as_json: bool,
 ) -> Result<(), Failure> {
-    let held = client.holdings().await?.into_iter().flatten().filter(|(of, _)| *of == owner);
+    let held =
+        client.admin().holdings().await?.into_iter().flatten().filter(|(of, _)| *of == owner);
     let held: Vec<Holdings> = held.map(|(_, held)| held).collect();
     let is_known = whole_list(client).await?.principals.keys().any(|name| Owner::of(name) == owner);
     if held.is_empty() && !is_known {
         let message = "not found: no such principal, and it holds nothing".into();
         return Err(Failure::NotFound { message });
     }
-    client.release(owner, leases).await?;
+    client.admin().release(owner, leases).await?;
     let sum = |field: fn(&Holdings) -> u64| held.iter().map(field).sum::<u64>();
     let (sessions, views) = (sum(|it| it.sessions), sum(|it| it.views));
     let (schedules, uploads) = (sum(|it| it.schedules), sum(|it| it.uploads));

@@ -17,7 +17,7 @@ use crate::print::{emit, say, time};
 
 /// Returns the access list; only administrators see all of it.
 pub async fn whole_list(client: &Client) -> Result<AccessList, Failure> {
-    let (epoch, list) = client.access().await?;
+    let (epoch, list) = client.admin().access().await?;
     if epoch == 0 || list.is_whole() {
         return Ok(list);
     }
@@ -27,7 +27,7 @@ pub async fn whole_list(client: &Client) -> Result<AccessList, Failure> {
 
 /// Prints roles, principals and key scopes.
 pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let (epoch, list) = client.access().await?;
+    let (epoch, list) = client.admin().access().await?;
     if as_json {
         let principal = |(name, held): (&Name, &Principal)| {
             json!({
@@ -94,9 +94,9 @@ pub async fn who(client: &Client, permission: &Permission, as_json: bool) -> Res
 
 /// Prints budget usage. Text output also includes quota usage.
 pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let (_, list) = client.access().await?;
+    let (_, list) = client.admin().access().await?;
     let mut all: BTreeMap<String, [u64; 4]> = BTreeMap::new();
-    for (node, used) in answers(client.usage().await)? {
+    for (node, used) in answers(client.admin().usage().await)? {
         match used {
             Err(error) => eprintln!("aspen: warning: {} does not answer: {error}", node.addr),
             Ok(used) => used.iter().for_each(|used| {
@@ -122,7 +122,7 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
     all.iter().try_for_each(|(name, [requests, units, denied, over])| {
         say(&format!("{name:<width$}  {requests:>10}  {units:>10}  {denied:>8}  {over:>11}"))
     })?;
-    let quotas = client.quotas().await?;
+    let quotas = client.admin().quotas().await?;
     if !quotas.is_empty() || !budgets.is_empty() {
         say("")?;
     }
@@ -138,7 +138,9 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
 /// Returns the usage of each budgeted prefix across all reachable nodes.
 async fn budgets(client: &Client) -> Vec<BudgetUsage> {
     let mut all: BTreeMap<_, BudgetUsage> = BTreeMap::new();
-    for used in client.budgets().await.into_iter().flat_map(|(_, used)| used.unwrap_or_default()) {
+    for used in
+        client.admin().budgets().await.into_iter().flat_map(|(_, used)| used.unwrap_or_default())
+    {
         let add = |sum: &mut BudgetUsage| {
             sum.requests += used.requests;
             sum.units += used.units;

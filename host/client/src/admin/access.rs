@@ -14,113 +14,130 @@ use aspen_net::PeerAddr;
 use aspen_protocol::{BudgetUsage, ClientUsage, Holdings, Request, Response};
 
 use crate::arguments::to_name;
-use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
+use crate::handles::Admin;
 
 /// How long a node may take to change the list, since it waits for partitioned nodes.
-const CHANGE_TAKES: Duration = Duration::from_secs(20);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-impl Client {
+impl Admin<'_> {
     /// Returns the access policy as stored in a backup. Requires the `backup` permission.
-    pub async fn policy(&self) -> Result<Policy, RequestError> {
-        match self.link().ask_any_at_length(Duration::ZERO, &Request::Policy).await? {
+    pub async fn policy(self) -> Result<Policy, Error> {
+        match self.client.link().send_to_any(Duration::ZERO, &Request::Policy).await? {
             Response::Policy(policy) => Ok(*policy),
-            _ => ProtocolSnafu.fail(),
+            _ => Err(Error::protocol()),
         }
     }
 
     /// Returns the access list and its epoch. Non-administrators see only their own part. Epoch 0
     /// means that there is no list yet and every ticket has administrator access.
-    pub async fn access(&self) -> Result<(u64, AccessList), RequestError> {
-        match self.link().ask_any_at_length(Duration::ZERO, &Request::Access).await? {
+    pub async fn access(self) -> Result<(u64, AccessList), Error> {
+        match self.client.link().send_to_any(Duration::ZERO, &Request::Access).await? {
             Response::Access { epoch, list } => Ok((epoch, *list)),
-            _ => ProtocolSnafu.fail(),
+            _ => Err(Error::protocol()),
         }
     }
 
     /// Returns per-client usage for each node, or `Err` if it does not respond.
-    pub async fn usage(&self) -> Vec<(PeerAddr, Result<Vec<ClientUsage>, RequestError>)> {
+    pub async fn usage(self) -> Vec<(PeerAddr, Result<Vec<ClientUsage>, Error>)> {
         let usage = |response| match response {
             Response::Usage(usage) => Some(usage),
             _ => None,
         };
-        self.ask_every_node(&Request::Usage, usage).await
+        self.send_to_all_nodes(&Request::Usage, usage).await
     }
 
     /// Returns the shared resources held by each owner, in shard order. Requires the `admin`
     /// permission.
-    pub async fn holdings(&self) -> Result<Vec<Vec<(Owner, Holdings)>>, RequestError> {
-        let of_shard = async |shard| match self.ask(shard, &Request::Holdings { shard }).await? {
-            Response::Holdings(holdings) => Ok(holdings),
-            _ => ProtocolSnafu.fail(),
-        };
-        self.ask_all_shards(of_shard).await
+    pub async fn holdings(self) -> Result<Vec<Vec<(Owner, Holdings)>>, Error> {
+        let of_shard =
+            async |shard| match self.client.send(shard, &Request::Holdings { shard }).await? {
+                Response::Holdings(holdings) => Ok(holdings),
+                _ => Err(Error::protocol()),
+            };
+        self.client.read_all_shards(of_shard).await
     }
 
     /// Releases a principal's sessions, read views, schedules and unfinished uploads, shard by
     /// shard. With `leases`, also revokes its leases and TTLs, which deletes their keys. Requires
     /// the `admin` permission.
-    pub async fn release(&self, owner: Owner, leases: bool) -> Result<(), WriteError> {
+    pub async fn release(self, owner: Owner, leases: bool) -> Result<(), Error> {
         let command = Command::Release { owner, leases };
-        self.on_each_shard(|shard| self.must_propose(shard, &command)).await.map(drop)
+        self.client
+            .update_all_shards(|shard| self.client.must_propose(shard, &command))
+            .await
+            .map(drop)
     }
 
     /// Limits the work units per second that each node spends on a prefix; `None` removes the
     /// limit. One unit is a request, 4 KiB in either direction, or a million fuel.
     pub async fn set_budget(
-        &self,
+        self,
         prefix: &Pattern,
         units: Option<NonZeroU32>,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Error> {
         let request = Request::SetBudget { prefix: prefix.to_prefix(), units };
-        self.link().ask_any_at_length(Duration::ZERO, &request).await.map(drop)
+        self.client
+            .link()
+            .send_to_any(Duration::ZERO, &request)
+            .await
+            .map_err(Error::in_write)
+            .map(drop)
     }
 
     /// Returns prefix budgets and their usage for each node, or `Err` if it does not respond.
-    pub async fn budgets(&self) -> Vec<(PeerAddr, Result<Vec<BudgetUsage>, RequestError>)> {
+    pub async fn budgets(self) -> Vec<(PeerAddr, Result<Vec<BudgetUsage>, Error>)> {
         let budgets = |response| match response {
             Response::Budgets(budgets) => Some(budgets),
             _ => None,
         };
-        self.ask_every_node(&Request::Budgets, budgets).await
+        self.send_to_all_nodes(&Request::Budgets, budgets).await
     }
 
     /// Returns up to 1,000 audit events of one kind with numbers above `after`. Events are numbered
     /// consecutively from 1, so a gap indicates events that are no longer retained.
-    pub async fn audit(
-        &self,
-        kind: AuditKind,
-        after: u64,
-    ) -> Result<Vec<(u64, AuditEvent)>, RequestError> {
-        match self.link().ask_any_at_length(Duration::ZERO, &Request::Audit { kind, after }).await?
+    pub async fn audit(self, kind: AuditKind, after: u64) -> Result<Vec<(u64, AuditEvent)>, Error> {
+        match self
+            .client
+            .link()
+            .send_to_any(Duration::ZERO, &Request::Audit { kind, after })
+            .await?
         {
             Response::Audit(events) => Ok(events),
-            _ => ProtocolSnafu.fail(),
+            _ => Err(Error::protocol()),
         }
     }
 
     /// Registers a publisher's signature, so that aliases that require one accept the component.
-    pub async fn add_signature(
-        &self,
-        name: &str,
-        signature: Signature,
-    ) -> Result<(), RequestError> {
+    pub async fn add_signature(self, name: &str, signature: Signature) -> Result<(), Error> {
         let request =
             Request::AddSignature { name: to_name(name)?, signature: Box::new(signature) };
-        match self.link().ask_any_at_length(Duration::ZERO, &request).await? {
+        match self
+            .client
+            .link()
+            .send_to_any(Duration::ZERO, &request)
+            .await
+            .map_err(Error::in_write)?
+        {
             Response::SignatureAdded => Ok(()),
-            _ => ProtocolSnafu.fail(),
+            _ => Err(Error::bad_outcome()),
         }
     }
 
     /// Changes the access list and waits until no node uses the old list, which takes up to 11 s if
     /// a node is unresponsive. Returns the unresponsive nodes; they do not serve clients until they
     /// have the new list.
-    pub async fn change_access(&self, change: AccessChange) -> Result<Vec<NodeId>, RequestError> {
+    pub async fn change_access(self, change: AccessChange) -> Result<Vec<NodeId>, Error> {
         let request = Request::ChangeAccess(change);
-        match self.link().ask_any_at_length(CHANGE_TAKES, &request).await? {
+        match self
+            .client
+            .link()
+            .send_to_any(CHANGE_TIMEOUT, &request)
+            .await
+            .map_err(Error::in_write)?
+        {
             Response::AccessChanged { silent, .. } => Ok(silent),
-            _ => ProtocolSnafu.fail(),
+            _ => Err(Error::bad_outcome()),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Profiles: the execution settings for functions. Like code and input, they affect outcomes.
 
 use aspen_core::ids::{NodeId, ProfileId, ShardId};
-use aspen_protocol::{ErrorReply, NodeStatus, Request, Response};
+use aspen_protocol::{NodeStatus, Request, Response};
 
-use crate::client::Client;
-use crate::error::*;
+use crate::error::{Error, ErrorKind};
+use crate::handles::Admin;
 
 /// The profiles of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,9 +34,9 @@ impl Profiles {
     }
 }
 
-impl Client {
+impl Admin<'_> {
     /// Returns the active and supported profiles of responding nodes. Fails if none responds.
-    pub async fn profiles(&self) -> Result<Profiles, RequestError> {
+    pub async fn profiles(self) -> Result<Profiles, Error> {
         let (mut nodes, mut failed) = (vec![], None);
         for (_, status) in self.status().await {
             match status {
@@ -55,20 +55,27 @@ impl Client {
     /// switch the remaining shards. Nodes cannot then be downgraded to a binary without the
     /// profile. The cluster also adopts the newest protocol version, which requires all nodes to
     /// respond.
-    pub async fn switch_profile(&self, profile: ProfileId) -> Result<(), RequestError> {
-        let switched = self.on_each_shard(|shard| async move {
-            match self.ask(shard, &Request::SwitchProfile { shard, profile }).await? {
+    pub async fn switch_profile(self, profile: ProfileId) -> Result<(), Error> {
+        let switched = self.client.update_all_shards(|shard| async move {
+            match self
+                .client
+                .send(shard, &Request::SwitchProfile { shard, profile })
+                .await
+                .map_err(Error::in_reconfiguration)?
+            {
                 Response::ProfileSwitched => Ok(()),
-                _ => ProtocolSnafu.fail(),
+                _ => Err(Error::bad_outcome()),
             }
         });
         switched.await?;
         // A node can require only a version that it supports, and the newest node might not lead
         // any shard.
         let again = Request::SwitchProfile { shard: ShardId::new(0), profile };
-        for (_, answer) in self.ask_every_node(&again, Some).await {
-            if let Err(RequestError::Refused { refused: ErrorReply::Invalid { .. } }) = answer {
-                return answer.map(|_| ());
+        for (_, answer) in self.send_to_all_nodes(&again, Some).await {
+            if let Err(error) = answer
+                && error.kind() == ErrorKind::InvalidArgument
+            {
+                return Err(error.partial_if(true));
             }
         }
         Ok(())

@@ -13,11 +13,11 @@ use aspen_core::state::{StateHash, Verification};
 use aspen_net::{Backoff, PeerAddr};
 use aspen_protocol::{Request, Response};
 use futures::future::join_all;
-use snafu::{OptionExt, Snafu};
+use snafu::Snafu;
 use tokio::time::{Instant, sleep};
 
-use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
+use crate::handles::Admin;
 
 /// Initial polling interval; doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -46,39 +46,37 @@ pub struct ReplicaVerification {
 }
 
 /// Why a replica has no hash.
-#[derive(Snafu)]
+#[derive(Debug, Snafu)]
 pub enum VerificationError {
     /// The node did not respond.
-    #[snafu(display("it does not answer: {last}"))]
+    #[snafu(display("node is unreachable: {last}"))]
     NotReached {
         /// The failure of the last attempt.
         last: String,
     },
     /// The replica applied no entries within the client's timeout.
-    #[snafu(display("it is behind: entry {} is the last that it has applied", applied.get()))]
+    #[snafu(display("replica is lagging; its last applied entry is {}", applied.get()))]
     Lags {
         /// The last entry that it has applied.
         applied: LogIndex,
     },
     /// The replica read no keys within the timeout, because its node is verifying others.
-    #[snafu(display("it made no progress in {waited:?}"))]
+    #[snafu(display("replica made no progress in {waited:?}"))]
     Stalled {
         /// The longest time that the client waits.
         waited: Duration,
     },
     /// The replica restarted, skipped the entry via a snapshot, or has since started two other
     /// verifications.
-    #[snafu(display("it restarted meanwhile, or took a snapshot: verify again"))]
+    #[snafu(display("replica restarted or installed a snapshot; run the verification again"))]
     Gone,
     /// The replica failed or found a corrupt row.
-    #[snafu(display("it has failed: {reason}"))]
+    #[snafu(display("replica failed: {reason}"))]
     ReplicaFailed {
         /// The node's error message.
         reason: String,
     },
 }
-
-debug_is_text!(VerificationError);
 
 /// The progress of all replicas of a shard together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,61 +117,65 @@ impl ShardVerification {
     }
 }
 
-impl Client {
+impl Admin<'_> {
     /// Compares the replicas of every shard, one shard after the other.
-    pub async fn verify(&self) -> Result<Vec<ShardVerification>, RequestError> {
-        self.on_each_shard(|shard| self.verify_shard(shard, |_| {})).await
+    pub async fn verify(self) -> Result<Vec<ShardVerification>, Error> {
+        let mut all = vec![];
+        for shard in self.client.router().all() {
+            all.push(self.verify_shard(shard, |_| {}).await?);
+        }
+        Ok(all)
     }
 
     /// Compares one shard's replicas and reports progress. Waits as long as they need, but gives up
     /// on a replica that makes no progress within the client's timeout.
     pub async fn verify_shard(
-        &self,
+        self,
         shard: ShardId,
         report: impl Fn(VerifyProgress),
-    ) -> Result<ShardVerification, RequestError> {
-        let index = match self.ask(shard, &Request::Verify { shard }).await? {
+    ) -> Result<ShardVerification, Error> {
+        let index = match self.client.send(shard, &Request::Verify { shard }).await? {
             Response::Verifying { index } => index,
-            _ => return ProtocolSnafu.fail(),
+            _ => return Err(Error::protocol()),
         };
-        let placement = self.settle(|_| true).await?.placement;
-        let nodes = placement.replicas(shard).context(ProtocolSnafu)?.now.iter();
+        let placement = self.wait_for_placement(|_| true).await?.placement;
+        let nodes = placement.replicas(shard).ok_or_else(Error::protocol)?.now.iter();
         let nodes = nodes.filter_map(|node| Some((*node, placement.address(*node)?)));
         let progress = Mutex::new(BTreeMap::new());
         let reported = |node: NodeId, keys: u64, of: u64| {
-            let mut progress = progress.lock().expect("no panic while the lock is held");
+            let mut progress = progress.lock().expect("lock is not poisoned");
             progress.insert(node, (keys, of));
             let sum = progress.values().fold((0, 0), |sum, (keys, of)| (sum.0 + keys, sum.1 + of));
             report(VerifyProgress { shard, keys: sum.0, of: sum.1 });
         };
-        let asked = nodes.map(async |(node, address)| {
+        let requests = nodes.map(async |(node, address)| {
             let found = match address.parse() {
                 Ok(at) => {
                     self.verified(shard, index, &at, |keys, of| reported(node, keys, of)).await
                 }
-                Err(_) => NotReachedSnafu { last: "its address cannot be read" }.fail(),
+                Err(_) => NotReachedSnafu { last: "invalid node address" }.fail(),
             };
             ReplicaVerification { node, address: address.to_string(), found }
         });
-        Ok(ShardVerification { shard, index, replicas: join_all(asked).await })
+        Ok(ShardVerification { shard, index, replicas: join_all(requests).await })
     }
 
     /// Polls a replica until it has the hash. Retries once if the node does not respond.
     async fn verified(
-        &self,
+        self,
         shard: ShardId,
         index: LogIndex,
         address: &PeerAddr,
         report: impl Fn(u64, u64),
     ) -> Result<StateHash, VerificationError> {
-        let (request, limit) = (Request::Verified { shard, index }, self.link().limit());
+        let (request, limit) = (Request::Verified { shard, index }, self.client.link().timeout());
         let (mut before, mut since) = (None, Instant::now());
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut is_silent = false;
         loop {
-            let found = match self.link().ask_node(address, &request).await {
+            let found = match self.client.link().send_to_node(address, &request).await {
                 Ok(Response::Verified(found)) => Some(found),
-                Ok(_) => return Err(not_reached(RequestError::Protocol)),
+                Ok(_) => return Err(not_reached(Error::protocol())),
                 Err(error) if is_silent => return Err(not_reached(error)),
                 Err(_) => None,
             };
@@ -204,12 +206,8 @@ impl Client {
     }
 }
 
-fn not_reached(error: RequestError) -> VerificationError {
-    let last = match error {
-        RequestError::Unreachable { last, .. } => last,
-        error => error.to_string(),
-    };
-    VerificationError::NotReached { last }
+fn not_reached(error: Error) -> VerificationError {
+    VerificationError::NotReached { last: error.to_string() }
 }
 
 #[cfg(test)]
@@ -237,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn verify_names_the_minority_and_without_a_majority_everybody() {
+    fn verify_reports_the_minority_or_all_replicas_if_there_is_no_majority() {
         check(&[Some(1)], Some(1), &[], true);
         check(&[Some(1), Some(1), Some(1)], Some(1), &[], true);
         check(&[Some(1), Some(2), Some(1)], Some(1), &[2], false);

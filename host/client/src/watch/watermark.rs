@@ -11,11 +11,11 @@ use aspen_protocol::{Request, Response};
 use futures::future::try_join_all;
 
 use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
 
 /// A watermark: a timestamp and the corresponding shard revisions for a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct Watermark {
     /// Commit time.
     pub time: Timestamp,
     /// For each shard, the revision above which all changes are later than `time`.
@@ -24,28 +24,28 @@ pub struct Mark {
 
 impl Client {
     /// Returns a watermark that covers everything committed to a range before this call.
-    pub async fn mark(&self, range: impl Into<KeyRange>) -> Result<Mark, RequestError> {
+    pub async fn watermark(&self, range: impl Into<KeyRange>) -> Result<Watermark, Error> {
         let range = range.into();
         let shards = self.shards_of(&range);
-        let time = async |shard| match self.ask(shard, &Request::Time { shard }).await? {
+        let time = async |shard| match self.send(shard, &Request::Time { shard }).await? {
             Response::Time(time) => Ok(time),
-            _ => ProtocolSnafu.fail(),
+            _ => Err(Error::protocol()),
         };
         let times = try_join_all(shards.iter().copied().map(time)).await?;
         let time = times.into_iter().max().unwrap_or_default();
         let pass = async |shard| {
             let passed = Request::Passed { shard, range: range.clone(), time };
-            match self.ask(shard, &passed).await? {
+            match self.send(shard, &passed).await? {
                 Response::Passed { revision } => Ok((shard, revision)),
-                _ => ProtocolSnafu.fail(),
+                _ => Err(Error::protocol()),
             }
         };
         let revisions = try_join_all(shards.into_iter().map(pass)).await?;
-        Ok(Mark { time, revisions })
+        Ok(Watermark { time, revisions })
     }
 }
 
-impl Mark {
+impl Watermark {
     /// Returns the total number of commits on the range's shards.
     pub fn commits(&self) -> u64 {
         self.revisions.iter().map(|(_, revision)| revision.get()).sum()

@@ -1,6 +1,6 @@
 //! Cluster discovery with hedged requests.
 //!
-//! Guarantees that a dead node delays a new client by only [`NEXT_AFTER`], and that no other node
+//! Guarantees that a dead node delays a new client by only [`HEDGE_DELAY`], and that no other node
 //! is contacted if the first responds. Out of scope: requests to a shard (`link.rs`).
 
 use std::time::Duration;
@@ -12,22 +12,22 @@ use tokio::time::{Instant, sleep};
 
 use super::routing::Target;
 use super::{Attempt, Link, PAUSE_MAX, PAUSE_MIN};
-use crate::error::{ProtocolSnafu, RefusedSnafu, RequestError, UnreachableSnafu};
+use crate::error::{Error, ErrorKind};
 
 /// Delay before also trying the next node; longer than a healthy nearby node's response time.
-const NEXT_AFTER: Duration = Duration::from_millis(100);
+const HEDGE_DELAY: Duration = Duration::from_millis(100);
 
 impl Link {
     /// Returns cluster information from the first node to respond, and keeps using that node.
-    pub async fn find_cluster(&self) -> Result<ClusterInfo, RequestError> {
-        let end = Instant::now() + self.limit;
+    pub async fn discover(&self) -> Result<ClusterInfo, Error> {
+        let end = Instant::now() + self.timeout;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut before = None;
         loop {
             let left = end.saturating_duration_since(Instant::now());
-            let nodes = self.table().nodes_in_turn();
-            let error = match self.ask_side_by_side(&nodes, left.min(self.attempt)).await {
-                Err(error @ RequestError::Unreachable { .. }) => error,
+            let nodes = self.table().nodes_from_current();
+            let error = match self.discover_hedged(&nodes, left.min(self.attempt)).await {
+                Err(error) if error.kind() == ErrorKind::Unavailable => error,
                 done => return done,
             };
             // An attempt cut short by the deadline is less informative than the previous failure.
@@ -41,37 +41,38 @@ impl Link {
     }
 
     /// Sends staggered requests, one per node, until one responds.
-    pub(super) async fn ask_side_by_side(
+    pub(super) async fn discover_hedged(
         &self,
         nodes: &[PeerAddr],
         attempt: Duration,
-    ) -> Result<ClusterInfo, RequestError> {
-        let ask = async |(place, node): (u32, &PeerAddr)| {
-            if place > 0 {
-                sleep(NEXT_AFTER * place).await;
+    ) -> Result<ClusterInfo, Error> {
+        let send = async |(position, node): (u32, &PeerAddr)| {
+            if position > 0 {
+                sleep(HEDGE_DELAY * position).await;
             }
             let body = self.encode(&Request::Cluster);
             (*node, self.attempt(Target::AnyNode, node, body, attempt).await)
         };
-        let mut asked: FuturesUnordered<_> = (0..).zip(nodes).map(ask).collect();
+        let mut requests: FuturesUnordered<_> = (0..).zip(nodes).map(send).collect();
         let (mut failed, mut last) = (None, String::new());
-        while let Some((node, answer)) = asked.next().await {
+        while let Some((node, answer)) = requests.next().await {
             match answer {
                 Attempt::Done(Response::Cluster(info)) => {
                     let mut table = self.table();
                     table.learn(&info);
-                    table.stay_with(&node);
+                    table.prefer(&node);
                     return Ok(info);
                 }
-                Attempt::Done(_) => failed = Some(ProtocolSnafu.build()),
+                Attempt::Done(_) => failed = Some(Error::protocol()),
                 // A denial applies only to that node.
+                Attempt::Denied(reason) => failed = Some(Error::denied(&reason)),
                 Attempt::Fail(error) => failed = Some(error),
-                Attempt::Later { refused, .. } => failed = Some(RefusedSnafu { refused }.build()),
-                Attempt::Again { why, .. } | Attempt::Unsure { why } => {
+                Attempt::Throttled { refused, .. } => failed = Some(refused.into()),
+                Attempt::Retry { why, .. } | Attempt::Ambiguous { why } => {
                     last = why.text;
                 }
             }
         }
-        failed.map_or_else(|| UnreachableSnafu { waited: self.limit, last }.fail(), Err)
+        Err(failed.unwrap_or_else(|| Error::timed_out(self.timeout, &last)))
     }
 }

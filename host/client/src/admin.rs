@@ -10,58 +10,58 @@ mod verify;
 use aspen_net::PeerAddr;
 use aspen_protocol::{ClusterInfo, DiskUse, NodeMetrics, NodeStatus, Request, Response};
 use futures::future::join_all;
-use snafu::OptionExt;
 
-use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
+use crate::handles::Admin;
 
 pub use profile::Profiles;
 pub use quotas::QuotaUsage;
 pub use verify::{ReplicaVerification, ShardVerification, VerificationError, VerifyProgress};
 
-impl Client {
+impl Admin<'_> {
     /// Returns the nodes of the cluster, the placement map and the leaders.
-    pub async fn cluster(&self) -> Result<ClusterInfo, RequestError> {
-        self.link().cluster().await
+    pub async fn cluster(self) -> Result<ClusterInfo, Error> {
+        self.client.link().cluster().await
     }
 
     /// Returns each node's status, or `Err` if it does not respond.
-    pub async fn status(&self) -> Vec<(PeerAddr, Result<NodeStatus, RequestError>)> {
+    pub async fn status(self) -> Vec<(PeerAddr, Result<NodeStatus, Error>)> {
         let status = |response| match response {
             Response::Status(status) => Some(status),
             _ => None,
         };
-        self.ask_every_node(&Request::Status, status).await
+        self.send_to_all_nodes(&Request::Status, status).await
     }
 
     /// Returns each node's disk usage, or `Err` if it does not respond.
-    pub async fn disk_use(&self) -> Vec<(PeerAddr, Result<DiskUse, RequestError>)> {
+    pub async fn disk_usage(self) -> Vec<(PeerAddr, Result<DiskUse, Error>)> {
         let disk = |response| match response {
             Response::Disk(disk) => Some(disk),
             _ => None,
         };
-        self.ask_every_node(&Request::Disk, disk).await
+        self.send_to_all_nodes(&Request::Disk, disk).await
     }
 
     /// Returns each node's metrics, or `Err` if it does not respond.
-    pub async fn metrics(&self) -> Vec<(PeerAddr, Result<NodeMetrics, RequestError>)> {
+    pub async fn metrics(self) -> Vec<(PeerAddr, Result<NodeMetrics, Error>)> {
         let metrics = |response| match response {
             Response::Metrics(metrics) => Some(*metrics),
             _ => None,
         };
-        self.ask_every_node(&Request::Metrics, metrics).await
+        self.send_to_all_nodes(&Request::Metrics, metrics).await
     }
 
-    async fn ask_every_node<T>(
-        &self,
+    async fn send_to_all_nodes<T>(
+        self,
         request: &Request,
         answer: impl Fn(Response) -> Option<T>,
-    ) -> Vec<(PeerAddr, Result<T, RequestError>)> {
-        let ask = async |node: PeerAddr| {
-            let answered = self.link().ask_node(&node, request).await;
-            let answered = answered.and_then(|response| answer(response).context(ProtocolSnafu));
+    ) -> Vec<(PeerAddr, Result<T, Error>)> {
+        let send = async |node: PeerAddr| {
+            let answered = self.client.link().send_to_node(&node, request).await;
+            let answered =
+                answered.and_then(|response| answer(response).ok_or_else(Error::protocol));
             (node, answered)
         };
-        join_all(self.link().nodes().into_iter().map(ask)).await
+        join_all(self.client.link().nodes().into_iter().map(send)).await
     }
 }

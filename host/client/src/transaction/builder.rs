@@ -5,27 +5,15 @@
 
 use aspen_core::ids::Revision;
 use aspen_core::key::KeyRange;
-use aspen_core::transaction::{ConflictError, Expectation, Expiry, Transact, TransactionBuilder};
+use aspen_core::transaction::{Expectation, Expiry, Transact, TransactionBuilder};
 
 use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
 use crate::writes::Commit;
 
-/// The outcome of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TransactionOutcome {
-    /// The transaction committed.
-    Committed(Commit),
-    /// An expectation does not hold; nothing was written.
-    Conflict {
-        /// The shard's revision.
-        revision: Revision,
-        /// Each failed expectation with the current record, so a retry needs no reads.
-        keys: Vec<ConflictError>,
-    },
-}
-
 /// A [`TransactionBuilder`] bound to a client. Finish it with [`Self::commit`].
+#[derive(Debug)]
+#[must_use = "a transaction has no effect until it is committed"]
 pub struct ClientTransaction {
     client: Client,
     builder: TransactionBuilder,
@@ -36,14 +24,13 @@ impl Client {
     /// [`ClientTransaction::commit`].
     ///
     /// ```no_run
-    /// # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::WriteError> {
-    /// use aspen_client::TransactionOutcome;
+    /// # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::Error> {
+    /// use aspen_client::ErrorKind;
     /// let seen = client.get("stock/42").await?;
-    /// let txn = client.transaction().read("stock/42", &seen).write("stock/42", "6");
-    /// let done = txn.commit().await?;
-    /// match done {
-    ///     TransactionOutcome::Committed(committed) => println!("at {}", committed.revision),
-    ///     TransactionOutcome::Conflict { keys, .. } => println!("changed: {}", keys[0]),
+    /// match client.transaction().expect("stock/42", &seen).put("stock/42", "6").commit().await {
+    ///     Ok(commit) => println!("committed at {}", commit.revision),
+    ///     Err(error) if error.kind() == ErrorKind::Conflict => println!("{error}"),
+    ///     Err(error) => return Err(error),
     /// }
     /// # Ok(()) }
     /// ```
@@ -54,27 +41,27 @@ impl Client {
 
 impl ClientTransaction {
     /// See [`TransactionBuilder::read`].
-    pub fn read(self, key: impl AsRef<[u8]>, expected: impl Into<Expectation>) -> Self {
+    pub fn expect(self, key: impl AsRef<[u8]>, expected: impl Into<Expectation>) -> Self {
         self.with(|builder| builder.read(key, expected))
     }
 
     /// See [`TransactionBuilder::absent`].
-    pub fn absent(self, key: impl AsRef<[u8]>) -> Self {
+    pub fn expect_absent(self, key: impl AsRef<[u8]>) -> Self {
         self.with(|builder| builder.absent(key))
     }
 
     /// See [`TransactionBuilder::unchanged`].
-    pub fn unchanged(self, range: impl Into<KeyRange>, since: Revision) -> Self {
+    pub fn expect_unchanged(self, range: impl Into<KeyRange>, since: Revision) -> Self {
         self.with(|builder| builder.unchanged(range, since))
     }
 
     /// See [`TransactionBuilder::write`].
-    pub fn write(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+    pub fn put(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.with(|builder| builder.write(key, value))
     }
 
     /// See [`TransactionBuilder::write_expiring`].
-    pub fn write_expiring(
+    pub fn put_expiring(
         self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
@@ -93,15 +80,9 @@ impl ClientTransaction {
     }
 
     /// Commits the transaction exactly once, even if replies are lost.
-    pub async fn commit(self) -> Result<TransactionOutcome, WriteError> {
-        let command = self.builder.build().map_err(Invalid::from)?;
+    pub async fn commit(self) -> Result<Commit, Error> {
+        let command = self.builder.build()?;
         let transact = Transact { return_values: true, ..command.into() };
-        match self.client.write(transact).await {
-            Ok(committed) => Ok(TransactionOutcome::Committed(committed)),
-            Err(WriteError::Conflict { revision, conflicts: keys }) => {
-                Ok(TransactionOutcome::Conflict { revision, keys })
-            }
-            Err(error) => Err(error),
-        }
+        self.client.commit(transact).await
     }
 }

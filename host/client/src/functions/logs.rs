@@ -12,22 +12,22 @@ use aspen_core::ids::{ComponentHash, LogIndex, RequestId, ShardId};
 use aspen_protocol::{Request, Response};
 use tokio::time::timeout;
 
-use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
 use crate::functions::calls::to_component;
+use crate::handles::Functions;
 
 /// The position up to which log lines were read, on each shard. The default is before all lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition(BTreeMap<ShardId, LogIndex>);
 
 /// How long to wait for the log lines of a call that is already known to have failed.
-const NOTE_TAKES: Duration = Duration::from_secs(2);
+const FAULT_LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Client {
+impl Functions<'_> {
     /// Returns the log lines of a faulted call, or none if they are unavailable.
-    pub(crate) async fn lines_of(&self, shard: ShardId, request: RequestId) -> Vec<String> {
+    pub(crate) async fn fault_log(self, shard: ShardId, request: RequestId) -> Vec<String> {
         let request = Request::Note { shard, request };
-        match timeout(NOTE_TAKES, self.ask(shard, &request)).await {
+        match timeout(FAULT_LOG_TIMEOUT, self.client.send(shard, &request)).await {
             Ok(Ok(Response::Notes(notes))) => {
                 notes.into_iter().flat_map(|note| note.lines).collect()
             }
@@ -38,22 +38,22 @@ impl Client {
     /// Returns the calls that logged or faulted since `position`, in entry time order, and advances
     /// the position. `component` filters by the alias used in the call, or by `sha256:` and a hash.
     pub async fn logs(
-        &self,
+        self,
         component: Option<&str>,
         position: &mut LogPosition,
-    ) -> Result<Vec<CallNote>, RequestError> {
+    ) -> Result<Vec<CallNote>, Error> {
         let of = component.map(to_component).transpose()?;
         let of_shard = |shard| {
             let after = position.0.get(&shard).copied().unwrap_or_default();
             let request = Request::Notes { shard, after, of: of.clone() };
             async move {
-                match self.ask(shard, &request).await? {
+                match self.client.send(shard, &request).await? {
                     Response::Notes(notes) => Ok((shard, notes)),
-                    _ => ProtocolSnafu.fail(),
+                    _ => Err(Error::protocol()),
                 }
             }
         };
-        let found = self.ask_all_shards(of_shard).await?;
+        let found = self.client.read_all_shards(of_shard).await?;
         let mut all = vec![];
         for (shard, notes) in found {
             if let Some(last) = notes.last() {
@@ -67,12 +67,13 @@ impl Client {
 
     /// Returns per-function metrics for all shards combined, since their leaders' processes
     /// started. If there are many functions, each shard tracks only those called first.
-    pub async fn statistics(&self) -> Result<Vec<FunctionStatistics>, RequestError> {
-        let of_shard = async |shard| match self.ask(shard, &Request::Statistics { shard }).await? {
-            Response::Statistics(statistics) => Ok(statistics),
-            _ => ProtocolSnafu.fail(),
-        };
-        let found = self.ask_all_shards(of_shard).await?;
+    pub async fn statistics(self) -> Result<Vec<FunctionStatistics>, Error> {
+        let of_shard =
+            async |shard| match self.client.send(shard, &Request::Statistics { shard }).await? {
+                Response::Statistics(statistics) => Ok(statistics),
+                _ => Err(Error::protocol()),
+            };
+        let found = self.client.read_all_shards(of_shard).await?;
         let mut all: BTreeMap<(ComponentHash, String), FunctionStatistics> = BTreeMap::new();
         for one in found.into_iter().flatten() {
             let key = (one.component, one.function.clone());

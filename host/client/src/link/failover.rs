@@ -34,17 +34,17 @@ const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < SILENT_AFTER.as_millis()
 /// round-trip times of 125 ms or more, the connection timeout detects a dead leader first.
 const SILENT_ROUND_TRIPS: u32 = 8;
 /// The interval between packet checks, and the initial leader polling interval, which doubles up to
-/// [`ASK_PAUSE_MAX`].
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-const ASK_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// [`POLL_INTERVAL_MAX`].
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Delay before a request starts checking for packets. Nearly all requests complete sooner.
-const LOOK_AFTER: Duration = Duration::from_millis(250);
+const POLL_DELAY: Duration = Duration::from_millis(250);
 /// Timeout for a leader lookup.
-const ANSWER_WAIT: Duration = Duration::from_millis(250);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Link {
     /// Sends one attempt to the leader of `shard`, abandoning it if the leader changes.
-    pub(super) async fn attempt_while_it_leads(
+    pub(super) async fn attempt_on_leader(
         &self,
         shard: ShardId,
         leader: &PeerAddr,
@@ -54,26 +54,26 @@ impl Link {
         tokio::select! {
             biased;
             done = self.attempt(Target::Leader(shard), leader, body, deadline) => done,
-            () = self.succeeded(shard, leader) => {
-                let text = format!("{} was silent, and another node leads now", leader.addr);
-                Attempt::Unsure { why: silent(text) }
+            () = self.leader_changed(shard, leader) => {
+                let text = format!("{} stopped responding and is no longer the leader", leader.addr);
+                Attempt::Ambiguous { why: silent(text) }
             }
         }
     }
 
     /// Returns once a node other than `leader` leads `shard`.
-    async fn succeeded(&self, shard: ShardId, leader: &PeerAddr) {
-        let begun = Instant::now();
-        sleep(LOOK_AFTER).await;
+    async fn leader_changed(&self, shard: ShardId, leader: &PeerAddr) {
+        let started = Instant::now();
+        sleep(POLL_DELAY).await;
         // Boxed: large, and rarely needed.
-        Box::pin(self.look_for_successor(shard, leader, begun)).await;
+        Box::pin(self.poll_for_successor(shard, leader, started)).await;
     }
 
     /// Like [`Self::succeeded`], without the initial delay. `heard` is when the leader was last
     /// known to be alive.
-    async fn look_for_successor(&self, shard: ShardId, leader: &PeerAddr, mut heard: Instant) {
+    async fn poll_for_successor(&self, shard: ShardId, leader: &PeerAddr, mut heard: Instant) {
         let packets = || self.transport.packets_from(leader, Purpose::Client);
-        let (mut before, mut backoff) = (packets(), Backoff::new(LOOK_EVERY, ASK_PAUSE_MAX));
+        let (mut before, mut backoff) = (packets(), Backoff::new(POLL_INTERVAL, POLL_INTERVAL_MAX));
         loop {
             let now = packets();
             if now != before {
@@ -81,17 +81,17 @@ impl Link {
             }
             let round_trip = self.transport.round_trip(leader, Purpose::Client);
             let is_silent = heard.elapsed() >= SILENT_AFTER + round_trip * SILENT_ROUND_TRIPS;
-            let is_succeeded = || is_silent && self.table().has_other_leader(shard, leader);
-            let mut pause = LOOK_EVERY;
+            let is_replaced = || is_silent && self.table().has_other_leader(shard, leader);
+            let mut pause = POLL_INTERVAL;
             if is_silent
-                && !is_succeeded()
-                && let Ok(_asks_for_all) = self.asks_who_leads.try_lock()
+                && !is_replaced()
+                && let Ok(_guard) = self.leader_lookup.try_lock()
             {
-                self.ask_who_leads(shard, leader).await;
+                self.poll_for_leader(shard, leader).await;
                 // Add jitter, because all clients of a killed leader start polling together.
                 pause = backoff.pause().mul_f64(rand::random_range(0.5..1.5));
             }
-            if is_succeeded() {
+            if is_replaced() {
                 return;
             }
             sleep(pause).await;
@@ -99,18 +99,18 @@ impl Link {
     }
 
     /// Queries a shard's other replicas and records every shard that they lead.
-    async fn ask_who_leads(&self, shard: ShardId, leader: &PeerAddr) {
+    async fn poll_for_leader(&self, shard: ShardId, leader: &PeerAddr) {
         let others = self.table().other_replicas(shard, leader);
-        let ask = async |node: &PeerAddr| {
+        let send = async |node: &PeerAddr| {
             let body = self.encode(&Request::Cluster);
-            let reply = self.transport.request(node, Purpose::Client, body, ANSWER_WAIT).await;
+            let reply = self.transport.request(node, Purpose::Client, body, LOOKUP_TIMEOUT).await;
             let response = self.decode(&reply.ok()?).ok()?;
             let Response::Cluster(info) = response else { return None };
-            self.table().note_leads(node, &leads(&info));
+            self.table().record_leadership(node, &leads(&info));
             Some(())
         };
-        let mut asked: FuturesUnordered<_> = others.iter().map(ask).collect();
-        while asked.next().await.is_some() && !self.table().has_other_leader(shard, leader) {}
+        let mut requests: FuturesUnordered<_> = others.iter().map(send).collect();
+        while requests.next().await.is_some() && !self.table().has_other_leader(shard, leader) {}
     }
 }
 
@@ -142,10 +142,10 @@ mod tests {
     /// Two nodes: the first is a slow or dead leader, and the second takes over after a while.
     struct TwoNodes {
         nodes: [PeerAddr; 2],
-        begun: Instant,
+        started: Instant,
         is_first_dead: bool,
         round_trip: Duration,
-        asked_second: Mutex<usize>,
+        second_polls: Mutex<usize>,
     }
 
     fn info(node: u64, leader: u64) -> Bytes {
@@ -175,8 +175,8 @@ mod tests {
         ) -> BoxFuture<Result<Bytes, NetError>> {
             let peer = *to;
             if peer == self.nodes[1] {
-                *self.asked_second.lock().unwrap() += 1;
-                let leader = if self.begun.elapsed() < ELECTED_AFTER { 1 } else { 2 };
+                *self.second_polls.lock().unwrap() += 1;
+                let leader = if self.started.elapsed() < ELECTED_AFTER { 1 } else { 2 };
                 return Box::pin(async move { Ok(info(2, leader)) });
             }
             let answers = !self.is_first_dead && after >= ANSWERS_AFTER;
@@ -192,7 +192,7 @@ mod tests {
         }
 
         fn packets_from(&self, _: &PeerAddr, _: Purpose) -> u64 {
-            let alive = if self.is_first_dead { Duration::ZERO } else { self.begun.elapsed() };
+            let alive = if self.is_first_dead { Duration::ZERO } else { self.started.elapsed() };
             (alive.as_millis() / (KEEP_ALIVE_INTERVAL + self.round_trip).as_millis()) as u64
         }
 
@@ -203,11 +203,11 @@ mod tests {
 
     /// Sends a request to the first node. Returns the elapsed time, the number of polls of the
     /// second, and `repeated`.
-    async fn ask(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
+    async fn send(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
         let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
-        let delivery = link.ask_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
-        let asked = *transport.asked_second.lock().unwrap();
-        (transport.begun.elapsed(), asked, delivery.repeated)
+        let delivery = link.send_to_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
+        let requests = *transport.second_polls.lock().unwrap();
+        (transport.started.elapsed(), requests, delivery.repeated)
     }
 
     fn link(is_first_dead: bool, round_trip: Duration, attempt: Duration) -> (Link, Arc<TwoNodes>) {
@@ -215,12 +215,12 @@ mod tests {
             let id = Secret::generate().public();
             PeerAddr { id, addr: SocketAddr::from(([127, 0, 0, 1], port)).into() }
         };
-        let (nodes, begun) = ([node(1), node(2)], Instant::now());
-        let asked_second = Mutex::new(0);
+        let (nodes, started) = ([node(1), node(2)], Instant::now());
+        let second_polls = Mutex::new(0);
         let transport =
-            Arc::new(TwoNodes { nodes, begun, is_first_dead, round_trip, asked_second });
+            Arc::new(TwoNodes { nodes, started, is_first_dead, round_trip, second_polls });
         let link = Link::new(transport.clone(), nodes.to_vec(), Duration::from_secs(30), attempt);
-        link.table().note_leads(&nodes[0], &[SHARD]);
+        link.table().record_leadership(&nodes[0], &[SHARD]);
         (link, transport)
     }
 
@@ -229,25 +229,25 @@ mod tests {
         let (_, transport) = link(false, Duration::ZERO, Duration::ZERO);
         let only_first = vec![transport.nodes[0]];
         let link = Link::new(transport, only_first, ANSWERS_AFTER * 8, ANSWERS_AFTER / 100);
-        let delivery = link.ask_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
+        let delivery = link.send_to_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
         assert!(delivery.repeated);
     }
 
     /// The client must not wait for the connection or the attempt to time out.
     #[tokio::test(start_paused = true)]
-    async fn client_leaves_a_dead_leader_once_another_leads() {
-        let (time, asked, repeated) = ask(true, Duration::ZERO).await;
-        assert!(time >= ELECTED_AFTER && time < ELECTED_AFTER + 2 * ASK_PAUSE_MAX, "{time:?}");
-        assert!(asked > 1 && repeated, "asked {asked} times");
+    async fn client_fails_over_when_a_new_leader_is_elected() {
+        let (time, requests, repeated) = send(true, Duration::ZERO).await;
+        assert!(time >= ELECTED_AFTER && time < ELECTED_AFTER + 2 * POLL_INTERVAL_MAX, "{time:?}");
+        assert!(requests > 1 && repeated, "{requests} polls");
     }
 
     /// A long round trip must not make the leader look unresponsive.
     #[tokio::test(start_paused = true)]
-    async fn client_stays_with_a_slow_leader_that_lives() {
+    async fn client_does_not_abandon_a_slow_leader() {
         for round_trip in [Duration::ZERO, Duration::from_millis(300)] {
-            let (time, asked, repeated) = ask(false, round_trip).await;
+            let (time, requests, repeated) = send(false, round_trip).await;
             assert!(time >= ANSWERS_AFTER, "{time:?}");
-            assert_eq!((asked, repeated), (0, false), "{round_trip:?}");
+            assert_eq!((requests, repeated), (0, false), "{round_trip:?}");
         }
     }
 }

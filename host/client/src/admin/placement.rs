@@ -1,7 +1,7 @@
 //! Changes to cluster membership and replica placement.
 //!
 //! Guarantees that an acknowledged change was applied atomically to the placement map. Replicas
-//! then move in the background; [`Client::settle`] waits for them. Requests are idempotent.
+//! then move in the background; [`Admin::wait_for_placement`] waits for them. Requests are idempotent.
 
 use std::time::Duration;
 
@@ -11,77 +11,78 @@ use aspen_net::{PeerAddr, PeerId, Secret};
 use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, Request, Response};
 use tokio::time::sleep;
 
-use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
+use crate::handles::Admin;
 
 /// Interval at which a waiting client polls the placement map.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Client {
+impl Admin<'_> {
     /// Adds the node at `address` and returns its id. Under-replicated shards get a replica on it.
-    pub async fn add_node(&self, address: &PeerAddr) -> Result<NodeId, RequestError> {
-        Ok(self.ask_to_join(address, None).await?.0)
+    pub async fn add_node(self, address: &PeerAddr) -> Result<NodeId, Error> {
+        Ok(self.send_join(address, None).await?.0)
     }
 
     /// Like [`Self::add_node`], but called by the joining node, which proves that it holds
     /// `secret`. The `operator` key is an administrator while the node is a member. Also returns
     /// the keys that are administrators until the cluster has an access list.
     pub async fn join_node(
-        &self,
+        self,
         address: &PeerAddr,
         secret: &Secret,
         operator: PeerId,
-    ) -> Result<(NodeId, Vec<PeerId>), RequestError> {
+    ) -> Result<(NodeId, Vec<PeerId>), Error> {
         let operator = Caller::new(*operator.as_bytes());
-        let message = JoinProof::message(self.cluster_id(), &address.to_string(), operator);
+        let message = JoinProof::message(self.client.cluster_id(), &address.to_string(), operator);
         let signature = secret.sign(message.as_bytes()).to_vec().into();
-        self.ask_to_join(address, Some(JoinProof { operator, signature })).await
+        self.send_join(address, Some(JoinProof { operator, signature })).await
     }
 
-    async fn ask_to_join(
-        &self,
+    async fn send_join(
+        self,
         address: &PeerAddr,
         proof: Option<JoinProof>,
-    ) -> Result<(NodeId, Vec<PeerId>), RequestError> {
+    ) -> Result<(NodeId, Vec<PeerId>), Error> {
         let join = Request::Join { address: address.to_string(), version: PROTOCOL_VERSION, proof };
-        let Response::Joined { epoch, node, clients } = self.ask(ShardId::SYSTEM, &join).await?
+        let Response::Joined { epoch, node, clients } =
+            self.client.send(ShardId::SYSTEM, &join).await.map_err(Error::in_reconfiguration)?
         else {
-            return ProtocolSnafu.fail();
+            return Err(Error::bad_outcome());
         };
-        self.link().must_know(epoch);
+        self.client.link().observe_epoch(epoch);
         Ok((node, clients.iter().map(|key| PeerId::from_bytes(*key.as_bytes())).collect()))
     }
 
     /// Moves a node's replicas to other nodes where possible, then removes it. Rejected for a
     /// healthy node while another is down, or if no node can take its replicas.
-    pub async fn remove_node(&self, node: NodeId) -> Result<(), RequestError> {
+    pub async fn remove_node(self, node: NodeId) -> Result<(), Error> {
         self.place(PlacementChange::RemoveNode { node, force: false }).await.map(|_| ())
     }
 
     /// Like [`Self::remove_node`], even if it reduces fault tolerance. Each shard must keep a
     /// quorum.
-    pub async fn force_remove_node(&self, node: NodeId) -> Result<(), RequestError> {
+    pub async fn force_remove_node(self, node: NodeId) -> Result<(), Error> {
         self.place(PlacementChange::RemoveNode { node, force: true }).await.map(|_| ())
     }
 
     /// Moves a replica of a shard to the node `to`; from the fullest node, if `from` is `None`.
     pub async fn move_replica(
-        &self,
+        self,
         shard: ShardId,
         from: Option<NodeId>,
         to: NodeId,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Error> {
         self.place(PlacementChange::Move { shard, from, to }).await.map(|_| ())
     }
 
     /// Balances replica counts across nodes. Skips shards with a move in progress; call again once
     /// it completes.
-    pub async fn rebalance(&self) -> Result<(), RequestError> {
+    pub async fn rebalance(self) -> Result<(), Error> {
         self.place(PlacementChange::Rebalance).await.map(|_| ())
     }
 
     /// Returns a shard's leader as known to its replicas, or `None` if there currently is none.
-    pub async fn leader(&self, shard: ShardId) -> Result<Option<NodeId>, RequestError> {
+    pub async fn leader(self, shard: ShardId) -> Result<Option<NodeId>, Error> {
         let at = usize::from(shard.get());
         let info = self.cluster().await?;
         let known = |info: &ClusterInfo| info.leaders.get(at).copied().flatten();
@@ -91,8 +92,8 @@ impl Client {
         // The node that answered has no replica of the shard.
         let replicas = info.placement.replicas(shard).map(|it| it.now.clone()).unwrap_or_default();
         for address in replicas.iter().filter_map(|id| info.placement.address(*id)?.parse().ok()) {
-            let asked = self.link().ask_node(&address, &Request::Cluster).await;
-            if let Ok(Response::Cluster(info)) = asked
+            let requests = self.client.link().send_to_node(&address, &Request::Cluster).await;
+            if let Ok(Response::Cluster(info)) = requests
                 && let Some(leader) = known(&info)
             {
                 return Ok(Some(leader));
@@ -101,33 +102,33 @@ impl Client {
         Ok(None)
     }
 
-    async fn place(&self, change: PlacementChange) -> Result<Option<NodeId>, RequestError> {
+    async fn place(self, change: PlacementChange) -> Result<Option<NodeId>, Error> {
         self.change_map(&Request::Place(change)).await
     }
 
-    async fn change_map(&self, request: &Request) -> Result<Option<NodeId>, RequestError> {
-        match self.ask(ShardId::SYSTEM, request).await? {
+    async fn change_map(self, request: &Request) -> Result<Option<NodeId>, Error> {
+        match self.client.send(ShardId::SYSTEM, request).await.map_err(Error::in_reconfiguration)? {
             Response::Placed { epoch, node } => {
-                self.link().must_know(epoch);
+                self.client.link().observe_epoch(epoch);
                 Ok(node)
             }
-            _ => ProtocolSnafu.fail(),
+            _ => Err(Error::bad_outcome()),
         }
     }
 
     /// Polls the nodes in turn until the placement map includes this client's changes and satisfies
     /// `is_settled`. Has no timeout, because copy time grows with the size of the state.
-    pub async fn settle(
-        &self,
+    pub async fn wait_for_placement(
+        self,
         is_settled: impl Fn(&ClusterInfo) -> bool,
-    ) -> Result<ClusterInfo, RequestError> {
+    ) -> Result<ClusterInfo, Error> {
         loop {
             let info = self.cluster().await?;
-            if info.epoch >= self.link().known_epoch().max(1) && is_settled(&info) {
+            if info.epoch >= self.client.link().known_epoch().max(1) && is_settled(&info) {
                 return Ok(info);
             }
-            self.link().turn_to_another();
-            sleep(LOOK_EVERY).await;
+            self.client.link().rotate();
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
