@@ -42,7 +42,7 @@ fn client_gen_writes_what_is_checked_in() {
 
 /// The package tests and an example run these modules against a cluster and type-check them.
 #[test]
-fn client_gen_writes_what_programs_in_other_languages_use() {
+fn client_gen_generates_clients_for_other_languages() {
     let check = |language, example: &str, file: &str| {
         let options = Options { language, ..Options::default() };
         let written = from_path(&wit(example), &options).unwrap();
@@ -57,7 +57,7 @@ fn client_gen_writes_what_programs_in_other_languages_use() {
 }
 
 #[test]
-fn client_gen_makes_the_same_of_wit_and_of_the_component() {
+fn client_gen_output_is_the_same_for_wit_and_component() {
     for example in ["bank", "echo"] {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join(format!("{example}.wasm"));
@@ -137,7 +137,7 @@ fn client_gen_has_the_types_of_an_interface_that_the_world_uses() {
 }
 
 #[test]
-fn client_gen_says_what_is_wrong() {
+fn client_gen_reports_errors() {
     let check = |file: &str, text: &str, options: Options, message: &str| {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(file);

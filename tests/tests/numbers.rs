@@ -413,7 +413,7 @@ fn documents() -> Vec<(String, String)> {
 }
 
 #[test]
-fn numbers_of_wit_and_sdk_are_those_of_the_code() {
+fn numbers_in_wit_and_sdk_match_the_code() {
     let mut errors = vec![];
     for (path, phrases) in files() {
         let text = one_line(&read(path));
@@ -430,7 +430,7 @@ fn numbers_of_wit_and_sdk_are_those_of_the_code() {
 }
 
 #[test]
-fn numbers_of_documents_and_help_are_those_of_the_code() {
+fn numbers_in_documents_and_help_match_the_code() {
     let phrases =
         [documents_on_functions(), documents_on_large_components(), documents_on_data(), on_disk()]
             .concat();
@@ -448,7 +448,7 @@ fn numbers_of_documents_and_help_are_those_of_the_code() {
 
 /// The SDK depends on no other Aspen crate, so its harness duplicates the limits.
 #[test]
-fn numbers_of_the_harness_are_those_of_the_code() {
+fn numbers_in_the_harness_match_the_code() {
     let check = |path: &str, name: &str, right: usize| {
         let found = constant(path, name);
         assert_eq!(found, right as u64, "{path}: {name} is {found}, in the code it is {right}");

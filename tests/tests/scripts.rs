@@ -38,7 +38,7 @@ fn check(area: &str, least: usize) {
     let mut differ = vec![];
     for file in files {
         let wanted = std::fs::read_to_string(&file).unwrap();
-        assert!(wanted.starts_with("# "), "{} does not say what it shows", file.display());
+        assert!(wanted.starts_with("# "), "{} has no header comment", file.display());
         let got = run(&wanted);
         if update {
             std::fs::write(&file, &got).unwrap();

@@ -110,7 +110,7 @@ fn typed_values_are_exact_at_the_edges() {
 }
 
 #[test]
-fn typed_values_of_another_type_say_where() {
+fn typed_value_mismatch_reports_its_location() {
     fn check<T: FromPayload + Debug>(val: impl IntoVal, message: &str) {
         assert_eq!(T::from_payload(Some(val.into_val())).unwrap_err().to_string(), message);
     }

@@ -38,7 +38,7 @@ impl Drop for Cluster {
 }
 
 #[test]
-fn process_scripts_of_the_examples_come_to_what_they_say() {
+fn process_example_scripts_produce_the_expected_output() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
     let _cluster = Cluster::start(&dir, "3", "8");

@@ -138,5 +138,5 @@ fn retention_change_compacts_immediately() {
     assert!((20..=22).contains(&fewer), "{fewer}");
     assert_eq!(retain(0, u64::MAX), (0, 0));
     assert_eq!(retain(u64::MAX, 0), (0, 0));
-    assert_eq!(retain(1_000, 1_000), (0, 1), "a change log that was off begins anew");
+    assert_eq!(retain(1_000, 1_000), (0, 1), "a re-enabled change log starts empty");
 }

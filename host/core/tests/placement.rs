@@ -94,7 +94,7 @@ fn nodes_that_join_take_replicas_until_there_are_enough() {
         let add = PlacementChange::AddNode { address: address(node) };
         assert_eq!(placement.change(&add, &alive), Ok(Some(id(node))));
         let before = placement.clone();
-        assert_eq!(placement.change(&add, &alive), Ok(Some(id(node))), "asked again");
+        assert_eq!(placement.change(&add, &alive), Ok(Some(id(node))), "retried");
         assert_eq!(placement, before);
         arrive(&mut placement);
     }
@@ -193,7 +193,7 @@ fn one_move_of_a_shard_at_a_time() {
     placement.change(&to(4), &alive).unwrap();
     let begun = placement.clone();
     placement.change(&to(4), &alive).unwrap();
-    assert_eq!(placement, begun, "asked again");
+    assert_eq!(placement, begun, "retried");
     assert_eq!(placement.shards[0].target, [id(1), id(2), id(4)]);
     let other = placement.change(&to(5), &alive);
     assert_eq!(other, Err(PlacementError::OnItsWay { shard }));

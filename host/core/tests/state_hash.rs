@@ -135,7 +135,7 @@ fn hash_sees_names_and_what_lives_in_memory() {
     assert_eq!(
         hash_with(&shard.model, &resident, &shard),
         whole,
-        "what waits to be stored is no state"
+        "pending writes are not part of the state"
     );
 }
 

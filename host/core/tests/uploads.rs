@@ -133,7 +133,7 @@ fn interrupted_upload_is_gone_after_its_time() {
     shard.transact(vec![], vec![set("a", "1")]);
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
     assert_eq!(shard.model.resident().uploads.next_due(), None);
-    assert_eq!(shard.run(part(&whole, UPLOAD_PART_BYTES_MAX)), stored(0), "begins anew");
+    assert_eq!(shard.run(part(&whole, UPLOAD_PART_BYTES_MAX)), stored(0), "starts over");
 }
 
 #[test]

@@ -86,7 +86,7 @@ async fn cluster_client_does_everything_within_its_keys_and_nothing_beyond() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_client_without_its_principal_is_gone_from_every_node() {
+async fn cluster_removed_principal_is_rejected_by_every_node() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.client().await;
     admin.admin().change_access(role(&["read"])).await.unwrap();
@@ -99,10 +99,7 @@ async fn cluster_client_without_its_principal_is_gone_from_every_node() {
     let silent =
         admin.admin().change_access(AccessChange::RemovePrincipal { principal: name("app") }).await;
     assert_eq!(silent.unwrap(), [NodeId::new(3)]);
-    assert!(
-        begun.elapsed() >= Duration::from_secs(11),
-        "as long as a node that is cut off may go on"
-    );
+    assert!(begun.elapsed() >= Duration::from_secs(11), "the grace period of a partitioned node");
     let ended = tokio::time::timeout(Duration::from_secs(20), waits).await.expect("the watch ends");
     assert!(ended.unwrap().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied));
     cluster.start_node(2).await;

@@ -108,16 +108,16 @@ async fn check(how: How) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_lets_few_loops_in_between_cheap_calls() {
+async fn cluster_loops_do_not_starve_cheap_calls() {
     check(How::Call).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_lets_few_loops_in_between_cheap_queries() {
+async fn cluster_loops_do_not_starve_cheap_queries() {
     check(How::Query).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_lets_few_loops_in_between_cheap_calls_across_shards() {
+async fn cluster_loops_do_not_starve_cheap_cross_shard_calls() {
     check(How::CrossShardCall).await;
 }

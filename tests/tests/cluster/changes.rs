@@ -235,7 +235,7 @@ async fn cluster_historical_scans_are_of_one_point_in_time_on_all_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_historical_read_that_is_no_moment_is_refused() {
+async fn cluster_historical_read_at_an_invalid_point_is_refused() {
     let cluster = Cluster::with_shards(1, 4, Timing::default()).await;
     let client = cluster.client().await;
     client.put("k0", "1").await.unwrap();

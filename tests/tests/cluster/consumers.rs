@@ -140,7 +140,7 @@ async fn cluster_idle_consumer_moves_its_cursor_though_each_wait_is_cancelled() 
     let cursor = async || client.get("{consumer/orders}cursor").await.unwrap().unwrap().version;
     let (before, begun) = (cursor().await, std::time::Instant::now());
     while cursor().await == before {
-        assert!(begun.elapsed() < Duration::from_secs(60), "the cursor stays");
+        assert!(begun.elapsed() < Duration::from_secs(60), "the cursor is unchanged");
         assert!(tokio::time::timeout(Duration::from_secs(1), worker.recv()).await.is_err());
     }
     cluster.stop().await;

@@ -162,7 +162,7 @@ async fn cluster_cross_shard_transfers_keep_the_sum_while_a_leader_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_cross_shard_is_done_once_however_often_it_is_asked_for() {
+async fn cluster_cross_shard_retries_are_idempotent() {
     let (cluster, client) = cluster().await;
     let keys: Vec<Key> =
         (0..SHARDS).map(|shard| Key::try_from(key(shard, "n").as_str()).unwrap()).collect();

@@ -191,7 +191,7 @@ async fn cluster_divergence_of_a_leader_is_repaired_from_another_replica() {
 /// The leader's snapshots would spread the divergence to the follower, and the two would form a
 /// quorum.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_divergence_of_a_leader_does_not_reach_a_follower_that_was_away() {
+async fn cluster_divergence_of_a_leader_does_not_spread_to_a_restarted_follower() {
     let mut cluster = Cluster::with_timing(3, TIMING()).await;
     let client = cluster.client().await;
     client.put("odd", "1").await.unwrap();
@@ -205,7 +205,7 @@ async fn cluster_divergence_of_a_leader_does_not_reach_a_follower_that_was_away(
     fill(&client, 400).await;
     until("both warn", || [0, 1].iter().all(|n| status(&cluster, *n).warning.is_some())).await;
     for node in [0, 1] {
-        assert!(status(&cluster, node).snapshot <= before, "a state in doubt is no snapshot");
+        assert!(status(&cluster, node).snapshot <= before, "a suspect state is not snapshotted");
     }
     // Stop the correct replica too; the returning one still computes its own state.
     cluster.stop_node(1).await;

@@ -63,7 +63,7 @@ fn short(notes: &[CallNote]) -> Vec<(u16, &str, usize, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_logs_have_each_call_once_also_when_the_lead_goes() {
+async fn cluster_logs_record_each_call_once_despite_failover() {
     let mut cluster = Cluster::with_shards(3, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
     client.functions().upload("talker", talker()).await.unwrap();

@@ -139,7 +139,7 @@ async fn cluster_all_nodes_restart_and_keep_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_follower_that_was_away_catches_up_by_snapshot() {
+async fn cluster_lagging_follower_catches_up_by_snapshot() {
     let timing = Timing { snapshot_every: 60, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;
@@ -240,7 +240,8 @@ async fn cluster_bad_components_are_refused_by_name() {
     let client = cluster.client().await;
     let bank = guests::component("bank");
     let wasi = wat::parse_str(
-        r#"(component (import "wasi:random/random@0.2.0" (instance (export "get-random-u64" (func (result u64))))))"#,
+        r#"(component (import "wasi:random/random@0.2.0"
+            (instance (export "get-random-u64" (func (result u64))))))"#,
     );
     let cases: [(&str, Vec<u8>, &str); 5] = [
         ("random bytes", b"not wasm at all".to_vec(), "WebAssembly"),
@@ -295,7 +296,7 @@ async fn cluster_calls_are_typed_and_wrong_ones_do_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_function_that_never_ends_is_stopped_on_all_replicas_alike() {
+async fn cluster_infinite_loop_is_stopped_identically_on_all_replicas() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let endless = wat::parse_str(
@@ -316,7 +317,7 @@ async fn cluster_function_that_never_ends_is_stopped_on_all_replicas_alike() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_garbage_on_the_socket_harms_nobody() {
+async fn cluster_garbage_on_the_socket_is_harmless() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let address = cluster.servers[0].as_ref().unwrap().address().addr.socket().unwrap();
@@ -396,7 +397,7 @@ async fn cluster_node_joins_votes_and_leaves() {
 
 /// A node that was offline does not know the members that joined since, including the leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_node_that_was_away_follows_a_leader_that_joined_meanwhile() {
+async fn cluster_restarted_node_follows_a_newly_joined_leader() {
     // A restarted node must not regain leadership.
     let timing = Timing { election: Duration::from_secs(2), ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;

@@ -182,7 +182,7 @@ async fn placement_move_continues_after_its_leader_and_its_target_were_stopped()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_node_is_drained_before_it_goes_and_a_new_one_is_filled() {
+async fn placement_drains_a_removed_node_and_fills_a_new_one() {
     let (mut cluster, client) = five_nodes(8).await;
     settled(&client).await;
     let stop = Arc::new(AtomicBool::new(false));
@@ -205,7 +205,7 @@ async fn placement_node_is_drained_before_it_goes_and_a_new_one_is_filled() {
     let any = ([127, 0, 0, 1], 0).into();
     let ticket: Ticket = cluster.ticket().parse().unwrap();
     let joined = join::join(&cluster.directory(5), any, &ticket).await.unwrap();
-    assert_eq!(joined.node().id(), id(6), "the number of a node that is gone does not come again");
+    assert_eq!(joined.node().id(), id(6), "node IDs are never reused");
     operator.admin().rebalance().await.unwrap();
     let info = settled(&operator).await;
     let counts = info.placement.counts();
@@ -250,7 +250,7 @@ async fn placement_changes_that_would_lose_a_majority_are_refused() {
 /// A node that was down when it was removed reports a stale map forever, and a client that knows no
 /// other node starts from that map.
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_who_waits_for_the_map_believes_no_node_alone() {
+async fn placement_wait_does_not_trust_a_single_node() {
     let mut cluster = Cluster::start(4).await;
     let client = cluster.client().await;
     settled(&client).await;

@@ -36,7 +36,7 @@ async fn take_first(client: &Client, dropped: &[&str], meanwhile: &[&str]) -> (S
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_taking_the_first_of_a_queue_conflicts_only_with_what_comes_before() {
+async fn cluster_dequeue_conflicts_only_with_earlier_keys() {
     for shards in [1, SHARDS] {
         let dir = tempfile::tempdir().unwrap();
         let store = aspen_node::open_sharded(dir.path(), shards).await.unwrap();

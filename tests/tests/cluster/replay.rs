@@ -94,13 +94,13 @@ async fn replay_reports_what_a_call_did_on_every_node_and_changes_no_file() {
     }
     let nowhere = tempfile::tempdir().unwrap();
     assert!(replay(nowhere.path(), SHARD, 1).is_err());
-    assert_eq!(std::fs::read_dir(nowhere.path()).unwrap().count(), 0, "nothing is made there");
+    assert_eq!(std::fs::read_dir(nowhere.path()).unwrap().count(), 0, "nothing is created there");
     cluster.equal_digests().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
+async fn replay_starts_at_the_snapshot_and_reports_purged_entries() {
     let timing = Timing { snapshot_every: 40, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_shards(1, 1, timing).await;
     let client = cluster.client().await;

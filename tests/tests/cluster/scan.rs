@@ -164,7 +164,7 @@ async fn nothing_held(cluster: &Cluster, shards: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_holds_large_values_page_by_page_and_keys_alone() {
+async fn cluster_scan_pages_large_values_and_supports_keys_only() {
     let (cluster, client) = cluster(3).await;
     for n in 0..12 {
         client.put(format!("large{n:02}"), vec![n; 700_000]).await.unwrap();
@@ -245,7 +245,7 @@ fn sum(items: &[Item]) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change() {
+async fn cluster_scan_consistent_sees_atomic_transfers_during_failover() {
     let (mut cluster, client) = cluster(3).await;
     let opened = (0..ACCOUNTS)
         .fold(TransactionBuilder::new(), |opened, n| opened.write(account(n), EACH.to_le_bytes()));
@@ -290,7 +290,7 @@ async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_consistent_stays_at_its_moment_until_it_is_dropped() {
+async fn cluster_scan_consistent_keeps_its_snapshot_until_dropped() {
     let (cluster, client) = cluster(3).await;
     for n in 0..3000 {
         if n % 100 == 0 {

@@ -62,7 +62,7 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_schedules_run_each_time_once_also_when_the_lead_goes() {
+async fn cluster_schedules_run_exactly_once_despite_failover() {
     let mut cluster = Cluster::with_shards(3, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
     client.functions().upload("bank", component("bank")).await.unwrap();

@@ -28,7 +28,7 @@ async fn look(client: &Client, written: u64) -> DiskUse {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_space_of_values_that_are_gone_comes_back() {
+async fn storage_space_is_reclaimed_after_deletes() {
     let vacuum = Duration::from_millis(300);
     let timing = Timing { log_bytes: LOG_BYTES, vacuum, ..Timing::default() };
     let cluster = Cluster::with_shards(1, 2, timing).await;
@@ -55,7 +55,7 @@ async fn storage_space_of_values_that_are_gone_comes_back() {
         if is_small && states < MIB && state_files.max(snapshots) < 12 * MIB {
             break;
         }
-        assert!(Instant::now() < end, "the room does not come back");
+        assert!(Instant::now() < end, "disk space was not reclaimed");
         pause().await;
     }
     client.put("k", "still here").await.unwrap();

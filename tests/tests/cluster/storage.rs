@@ -124,7 +124,7 @@ async fn storage_corrupt_log_stops_one_node_and_the_others_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_log_that_is_gone_is_not_made_again() {
+async fn storage_missing_log_is_not_recreated() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
     std::fs::remove_file(cluster.directory(0).join("log.redb")).unwrap();

@@ -278,7 +278,7 @@ async fn cluster_client_over_its_budget_runs_at_its_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_oversized_transaction_is_charged_and_makes_no_entry() {
+async fn cluster_oversized_transaction_is_charged_but_not_logged() {
     let (cluster, admin) = start(1, 1).await;
     let eve = tenant(&cluster, &admin, "eve", &["write:eve"]).await;
     let lease = eve.client.leases().grant("eve", PATIENCE).await.unwrap();

@@ -202,7 +202,7 @@ async fn giving_up_writes_nothing(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_leases_end_by_the_leaders_entries() {
+async fn cluster_leases_expire_through_log_entries() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let hour = Duration::from_secs(3600);

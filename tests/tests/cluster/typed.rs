@@ -87,7 +87,7 @@ where
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_typed_call_of_a_changed_function_says_so() {
+async fn cluster_typed_call_reports_a_changed_signature() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
@@ -141,7 +141,7 @@ fn others(text: &str) -> Others {
 const KEY: &str = "k";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_typed_values_of_every_kind_come_back() {
+async fn cluster_typed_values_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();

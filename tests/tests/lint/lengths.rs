@@ -105,7 +105,7 @@ fn a_long_file_is_found() {
 }
 
 #[test]
-fn a_long_function_is_found_wherever_it_stands() {
+fn long_function_is_found_anywhere() {
     let found = |lines: usize, before: &str, after: &str| {
         let body = "    work();\n".repeat(lines - 2);
         let text = format!("//! A file.\n{before}fn long() {{\n{body}}}\n{after}");

@@ -28,7 +28,7 @@ fn crates_of_the_client() -> BTreeSet<String> {
 fn client_brings_no_more_crates_than_the_docs_state() {
     let crates = crates_of_the_client();
     let simulator = crates.iter().find(|name| name.starts_with("madsim"));
-    assert_eq!(simulator, None, "the simulator is for `--cfg madsim` alone");
+    assert_eq!(simulator, None, "the simulator requires `--cfg madsim`");
     // A limit far above the actual count would hide new crates.
     let allowed = CRATES_MAX - 3..=CRATES_MAX;
     assert!(allowed.contains(&crates.len()), "{} crates, {allowed:?} are allowed", crates.len());

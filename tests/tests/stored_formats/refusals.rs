@@ -24,7 +24,7 @@ async fn refused(path: &Path, file: &Path) -> String {
         text = format!("{text}: {error}");
         cause = error.source();
     }
-    assert!(before == std::fs::read(file).unwrap(), "it stays as it is: {text}");
+    assert!(before == std::fs::read(file).unwrap(), "it is unchanged: {text}");
     text
 }
 

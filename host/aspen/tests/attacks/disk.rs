@@ -53,7 +53,7 @@ async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_space() {
         .functions()
         .upload_with("bank", bank, fill_once)
         .await
-        .expect("the others have room");
+        .expect("the other nodes have disk space");
     let reason = write_until_halted(&client).await;
     println!("the node says: {reason}");
     // Either the log or the state may fail first.
@@ -109,6 +109,6 @@ async fn write_until_halted(client: &Client) -> String {
                 return reason;
             }
         }
-        assert!(Instant::now() < end, "the node goes on without a disk");
+        assert!(Instant::now() < end, "the node kept running without a disk");
     }
 }

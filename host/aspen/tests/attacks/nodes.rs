@@ -140,7 +140,7 @@ impl Nodes {
         for node in nodes {
             let errors = self.errors(*node);
             let process = self.nodes[*node].process.as_mut().expect("it runs");
-            assert!(process.runs(), "node {node} ended by itself: {errors}");
+            assert!(process.runs(), "node {node} exited unexpectedly: {errors}");
             process.child.kill().unwrap();
         }
         for node in nodes {
@@ -153,7 +153,7 @@ impl Nodes {
         self.signal(node, "INT");
         let end = Instant::now() + PATIENCE;
         while self.nodes[node].process.as_mut().is_some_and(Process::runs) {
-            assert!(Instant::now() < end, "node {node} does not end: {}", self.errors(node));
+            assert!(Instant::now() < end, "node {node} did not exit: {}", self.errors(node));
             std::thread::sleep(Duration::from_millis(20));
         }
         self.nodes[node].process = None;

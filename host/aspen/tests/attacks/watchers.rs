@@ -95,7 +95,7 @@ async fn process_watchers_that_are_killed_or_slow_miss_nothing_while_nodes_are_k
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_retention_that_changes_under_load_ends_a_watch_or_leaves_it_whole() {
+async fn process_retention_change_under_load_causes_no_gaps_in_a_watch() {
     let nodes = Nodes::start().await;
     let client = Client::connect(&nodes.ticket().to_string()).await.unwrap();
     client.put("hot", "").await.unwrap();
@@ -113,7 +113,7 @@ async fn process_retention_that_changes_under_load_ends_a_watch_or_leaves_it_who
                 100 => client.admin().set_retention(Retention { ms: 0, ..hour }).await.unwrap(),
                 _ => {}
             }
-            assert!(count < 20_000, "the watch goes on without a change log");
+            assert!(count < 20_000, "the watch continued without a change log");
             version = version.next();
             match tokio::time::timeout(PATIENCE, watch.recv()).await.unwrap() {
                 Ok(set) => assert_eq!(set.changes[0].after.as_ref().unwrap().version, version),

@@ -96,7 +96,7 @@ fn process_function_touches_only_the_keys_in_its_key_scope() {
 }
 
 #[test]
-fn process_client_keeps_its_secret_and_its_time_ends() {
+fn process_client_keeps_its_secret_and_expires() {
     let node = Node::start(1);
     node.ok(&["auth", "role", "reader", "read"]);
     let file = node.dir.with_file_name("client.key");

@@ -112,7 +112,7 @@ fn process_address_may_change_on_one_node_and_on_all() {
 }
 
 #[test]
-fn process_address_of_most_nodes_may_change_at_once_if_one_stays() {
+fn process_address_changes_need_only_one_stable_node() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = directories(directory.path(), 3);
     drop(cluster(&dirs, &["127.0.0.1:0"; 3]));

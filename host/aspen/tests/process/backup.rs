@@ -268,7 +268,7 @@ fn process_import_writes_what_scan_printed() {
 
 /// Some TTLs have almost run out at backup time, and expire as soon as the clock advances.
 #[test]
-fn process_backup_with_keys_that_are_about_to_end_is_restored() {
+fn process_backup_with_expiring_keys_is_restored() {
     let node = Node::start(2);
     node.ok(&["put", "stays", "1"]);
     for part in 0..4 {
@@ -289,7 +289,7 @@ fn process_backup_with_keys_that_are_about_to_end_is_restored() {
 
 /// On a full disk, backup and restore fail cleanly. The backup resumes once space is freed.
 #[test]
-fn process_backup_on_a_full_disk_says_so_and_continues_with_space() {
+fn process_backup_reports_a_full_disk_and_resumes() {
     let node = Node::start(4);
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     tokio_real::runtime::Runtime::new().unwrap().block_on(fill(&ticket));
@@ -365,7 +365,7 @@ fn kill_until_complete(dir: &Path, args: &[&str], is_complete: impl Fn() -> bool
             return;
         }
     }
-    panic!("{args:?} never ends");
+    panic!("{args:?} did not exit");
 }
 
 /// Sends Ctrl-C to a slow backup as soon as it has begun. Returns its output and its errors.
@@ -386,7 +386,7 @@ fn interrupt(command: &mut Command, has_begun: impl Fn() -> bool) -> (String, St
 
 /// Interrupts a backup, then kills the backup and its restore at random until each completes.
 #[test]
-fn process_backup_that_was_killed_continues_as_of_the_same_moment() {
+fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     let node = Node::start(4);
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     tokio_real::runtime::Runtime::new().unwrap().block_on(fill(&ticket));
@@ -427,5 +427,5 @@ fn process_backup_that_was_killed_continues_as_of_the_same_moment() {
     assert!(data.join("letter").exists());
     server.kill();
     let (code, _, errors) = run(&data, &restore);
-    assert!(code == 1 && data.join("log.redb").exists(), "a complete node stays: {errors}");
+    assert!(code == 1 && data.join("log.redb").exists(), "a complete node is kept: {errors}");
 }

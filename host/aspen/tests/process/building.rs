@@ -211,7 +211,7 @@ fn process_build_warns_of_names_that_differ_by_hyphens() {
 
 /// A generic SDK function can panic, and its panic location ends up in the calling crate.
 #[test]
-fn process_build_gives_the_same_component_in_every_directory() {
+fn process_build_is_reproducible_in_any_directory() {
     let built = ["one", "another/directory"].map(|name| {
         let directory = tempfile::tempdir().unwrap();
         let dir = directory.path().join(name);

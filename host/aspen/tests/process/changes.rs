@@ -37,7 +37,8 @@ fn process_watch_reports_changes_and_continues_with_its_token() {
     for part in [
         r#""cause":{"caller":""#,
         r#""kind":"transaction"}"#,
-        r#""changes":[{"after":{"create_revision":2,"lease":null,"mod_revision":2,"value":null,"version":1},"key":"b/x"}]"#,
+        "\"changes\":[{\"after\":{\"create_revision\":2,\"lease\":null,\
+         \"mod_revision\":2,\"value\":null,\"version\":1},\"key\":\"b/x\"}]",
         r#""revision":2,"#,
         r#""next":"watch1-"#,
     ] {
@@ -67,7 +68,7 @@ fn process_watch_reports_cuts_of_all_shards() {
 }
 
 #[test]
-fn process_watch_ends_with_an_interrupt_and_reports_where_to_continue() {
+fn process_watch_reports_where_to_resume_when_interrupted() {
     let node = Node::start(3);
     let mut command = aspen(&node.dir);
     command.args(["watch", "--from", "start"]).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -157,7 +158,7 @@ fn drops_history(node: &Node) {
 }
 
 #[test]
-fn process_watch_reports_the_end_of_the_largest_lease_as_one_commit() {
+fn process_watch_reports_deletion_of_the_largest_lease_as_one_commit() {
     let node = Node::start(1);
     let lease = node.does("lease grant 1h --key k --json").parse::<Json>().unwrap();
     let lease = lease["lease"].as_str().unwrap();

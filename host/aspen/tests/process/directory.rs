@@ -138,7 +138,7 @@ fn process_directory_may_have_any_name() {
 }
 
 #[test]
-fn process_directory_is_for_its_owner_alone() {
+fn process_directory_is_private_to_its_owner() {
     fn check(path: &Path) {
         let kind = path.metadata().unwrap();
         let expect = if kind.is_dir() { 0o700 } else { 0o600 };

@@ -45,10 +45,13 @@ fn process_documents_security_runs_as_printed() {
 /// Starts `$nodes` nodes with one key. `stop N` kills a node, and `follow` starts a backup.
 const DRILL: &str = r#"export ASPEN_CONNECT=n1
 stop() { kill -9 "${pid[$1]}"; wait "${pid[$1]}" || true; }
-start() { n=$1; shift; aspen node --data "n$n" --listen "127.0.0.1:400$n" "$@" > "out$n" & pid[$n]=$!
+start() { n=$1; shift
+    aspen node --data "n$n" --listen "127.0.0.1:400$n" "$@" > "out$n" & pid[$n]=$!
   until grep -qs ready "out$n"; do sleep 0.1; done; }
-saved() { before=$(date -u +%FT%T.%3NZ); until aspen backup check all --at "$before"; do sleep 0.2; done; }
-follow() { aspen backup follow all --every 200ms & pid[0]=$!; until aspen backup check all; do sleep 0.2; done; }
+saved() { before=$(date -u +%FT%T.%3NZ)
+    until aspen backup check all --at "$before"; do sleep 0.2; done; }
+follow() { aspen backup follow all --every 200ms & pid[0]=$!
+    until aspen backup check all; do sleep 0.2; done; }
 start 1 --init --shards 4
 for n in $(seq 2 "$nodes"); do start "$n" --join n1/ticket; done
 aspen cluster rebalance

@@ -175,7 +175,7 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
 }
 
 #[test]
-fn process_follower_replaces_a_lost_whole_backup_and_saves_the_last_changes_on_a_signal() {
+fn process_follower_replaces_a_lost_full_backup_and_flushes_on_a_signal() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
     let follower = Follower::start(&node, &backup, &[]);

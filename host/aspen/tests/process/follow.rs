@@ -78,7 +78,7 @@ impl Follower {
                 return follower;
             }
         }
-        panic!("the second run makes no backup that can be restored");
+        panic!("the second run produced no restorable backup");
     }
 }
 
@@ -181,9 +181,9 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
         );
         let _server = restored(&backup, &data(number), &["--to", &text(*time)]);
         let (found, then) = (records(&data(number)), then.clone());
-        assert_eq!(lasting(&found), lasting(&then), "moment {number}");
+        assert_eq!(lasting(&found), lasting(&then), "restore point {number}");
         let names = ok(&data(number), &["function", "list"]);
-        assert_eq!(names.contains("bank"), number > 2, "moment {number}: {names}");
+        assert_eq!(names.contains("bank"), number > 2, "restore point {number}: {names}");
         let shown = ok(&data(number), &["lease", "show", &lease]);
         assert!(shown.contains("of 2h left, 1 keys"), "{shown}");
         ok(&data(number), &["cluster", "verify"]);
@@ -192,7 +192,7 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
 
 /// A TTL may start and expire between two lease listings. A restore to that interval preserves it.
 #[test]
-fn process_backup_that_is_followed_has_what_lived_for_a_moment() {
+fn process_backup_follow_captures_short_lived_objects() {
     let node = Node::start(1);
     let directory = tempfile::tempdir().unwrap();
     let (backup, data) = (directory.path().join("all"), directory.path().join("node"));
@@ -217,7 +217,7 @@ fn process_backup_that_is_followed_has_what_lived_for_a_moment() {
 
 /// The schedule list at the end of the segment omits a schedule that has already run.
 #[test]
-fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() {
+fn process_backup_keeps_a_schedule_that_ran_after_the_restore_point() {
     let node = Node::start(1);
     let (bank, backup) = (node.file("bank.wasm"), node.file("all"));
     std::fs::write(&bank, component("bank")).unwrap();

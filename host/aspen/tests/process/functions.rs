@@ -86,7 +86,7 @@ fn writing_commands_print_json(dir: &Path, file: &Path) {
 }
 
 #[test]
-fn process_fault_is_reported_in_words_and_counted_by_itself() {
+fn process_fault_is_described_and_counted_separately() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);

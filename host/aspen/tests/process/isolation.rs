@@ -21,7 +21,7 @@ fn bank(node: &Node) -> String {
 }
 
 #[test]
-fn process_ticket_of_a_joined_node_is_its_own_and_ends_with_the_node() {
+fn process_ticket_of_a_joined_node_is_revoked_with_the_node() {
     let node = Node::start(1);
     let (first, second, third) = (node.dir.to_str().unwrap(), node.file("n2"), node.file("n3"));
     let joined = Server::start(&["node", "--data", &second, "--join", first]);

@@ -30,7 +30,7 @@ fn lose_the_replacement(options: &[&str], before_its_loss: impl Fn(&[PathBuf])) 
 }
 
 #[test]
-fn process_cluster_survives_a_replacement_that_dies_at_once() {
+fn process_cluster_survives_a_replacement_that_dies_immediately() {
     lose_the_replacement(&["--replace", "3"], |_| ());
 }
 

@@ -52,7 +52,7 @@ pub fn cluster(dirs: &[PathBuf], shards: &str, replicas: &str) -> Vec<Server> {
 }
 
 #[test]
-fn process_cluster_without_its_majority_comes_back_from_one_node() {
+fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     let (directory, dirs) = directories(3);
     let servers = cluster(&dirs, "2", "3");
     let (first, third) = (&dirs[0], &dirs[2]);
@@ -123,7 +123,7 @@ fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
 }
 
 #[test]
-fn process_cluster_of_five_comes_back_from_three_directories() {
+fn process_cluster_of_five_recovers_from_three_directories() {
     let (root, dirs) = directories(5);
     let servers = cluster(&dirs, "8", "3");
     let before = records(&dirs[0]);

@@ -15,7 +15,8 @@ use crate::txn::Node;
 /// A component that returns the caller information from its context.
 const WHO: &str = r#"(component
     (import "aspen:function/context@0.1.0" (instance $context
-        (export "principal" (func (result (option string)))) (export "roles" (func (result (list string))))))
+        (export "principal" (func (result (option string))))
+            (export "roles" (func (result (list string))))))
     (core module $memory (memory (export "m") 1) (global $at (mut i32) (i32.const 0))
         (func (export "r") (param i32 i32 i32 i32) (result i32)
             (global.set $at (i32.add (global.get $at) (i32.const 256))) (global.get $at)))
@@ -25,11 +26,14 @@ const WHO: &str = r#"(component
     (core func $principal (canon lower (func $context "principal") (memory $m) (realloc $r)))
     (core func $roles (canon lower (func $context "roles") (memory $m) (realloc $r)))
     (core module $who
-        (import "c" "principal" (func $principal (param i32))) (import "c" "roles" (func $roles (param i32)))
-        (func (export "run") (result i32) (call $principal (i32.const 0)) (call $roles (i32.const 12)) (i32.const 0)))
+        (import "c" "principal" (func $principal (param i32)))
+            (import "c" "roles" (func $roles (param i32)))
+        (func (export "run") (result i32) (call $principal (i32.const 0))
+            (call $roles (i32.const 12)) (i32.const 0)))
     (core instance $i (instantiate $who (with "c" (instance
         (export "principal" (func $principal)) (export "roles" (func $roles))))))
-    (func (export "run") (result (tuple (option string) (list string))) (canon lift (core func $i "run") (memory $m))))"#;
+    (func (export "run") (result (tuple (option string) (list string)))
+        (canon lift (core func $i "run") (memory $m))))"#;
 
 fn write(node: &Node, name: &str, bytes: impl AsRef<[u8]>) -> String {
     std::fs::write(node.file(name), bytes).unwrap();

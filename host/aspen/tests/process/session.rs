@@ -27,7 +27,8 @@ fn process_session_of_the_readme_works() {
     let server = Server::start(&["dev", path(&dir), "--nodes", "3"]);
     assert_eq!(run(&dir, &["put", "greeting", "hello"]), ok("version 1 at revision 1"));
     assert_eq!(run(&dir, &["get", "greeting"]), ok("hello"));
-    let json = r#"{"create_revision":1,"key":"greeting","lease":null,"mod_revision":1,"value":"hello","version":1}"#;
+    let json = "{\"create_revision\":1,\"key\":\"greeting\",\"lease\":null,\"mod_revision\":1,\
+         \"value\":\"hello\",\"version\":1}";
     assert_eq!(run(&dir, &["get", "greeting", "--json"]), ok(json));
     assert_eq!(run(&dir, &["get", "nothing"]), (4, "aspen: nothing: not found".into()));
     assert_eq!(run(&dir, &["delete", "nothing"]).0, 4);
@@ -68,7 +69,9 @@ fn process_route_names_tag_hash_shard_and_leader() {
     assert_eq!(lines[..3], ["tag     07592", "hash    313a1bd7a5175356", "shard   s5 of 8"]);
     let address = lines[3].strip_prefix("leader  n1 at ").unwrap();
     let json = format!(
-        r#"{{"address":"{address}","hash":"313a1bd7a5175356","key":"{{07592}}/total","leader":1,"shard":5,"shards":8,"tag":"07592"}}"#
+        "{{\"address\":\"{address}\",\"hash\":\"313a1bd7a5175356\",\
+         \"key\":\"{{07592}}/total\",\"leader\":1,\"shard\":5,\"shards\":8,\
+         \"tag\":\"07592\"}}"
     );
     assert_eq!(run(&dir, &["debug", "route", "{07592}/total", "--json"]), ok(&json));
     assert!(address.contains("@127.0.0.1:"), "{address}");

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use crate::server::{ASPEN, Server, aspen, path, reported, run};
 
 #[test]
-fn process_status_says_first_what_is_wrong_and_what_to_do() {
+fn process_status_lists_problems_and_remedies_first() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = [1, 2, 3].map(|n| directory.path().join(format!("n{n}")));
     let [first, second, third] = &dirs;

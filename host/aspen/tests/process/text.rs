@@ -37,7 +37,7 @@ fn process_key_is_given_as_scan_prints_it() {
 }
 
 #[test]
-fn process_value_is_the_text_itself() {
+fn process_value_is_taken_literally() {
     let node = Node::start(1);
     for value in ["-5", "", "\"q\"", r"C:\new", "{a: 1}", " two words\n"] {
         node.ok(&["put", "a", value]);
@@ -138,7 +138,7 @@ fn process_component_is_named_by_the_beginning_of_its_hash() {
 }
 
 #[test]
-fn process_timeout_ends_the_whole_command() {
+fn process_timeout_applies_to_the_whole_command() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--init", "--data", path(&dir)]);

@@ -116,12 +116,16 @@ fn process_txn_commits_or_names_every_key_in_the_way() {
     let record =
         r#"{"create_revision":1,"key":"a","lease":null,"mod_revision":1,"value":"1","version":1}"#;
     let want = format!(
-        r#"{{"committed":false,"conflicts":[{{"expected":"mod revision 7","key":"a","mod_revision":1,"record":{record},"version":1}}],"revision":2}}"#
+        "{{\"committed\":false,\"conflicts\":[{{\"expected\":\"mod revision 7\",\
+         \"key\":\"a\",\"mod_revision\":1,\"record\":{record},\"version\":1}}],\
+         \"revision\":2}}"
     );
     assert_eq!((code, output, &errors[..]), (5, want, "aspen: conflict at revision 2"));
     let done = node.ok(&["txn", "--json", "get a", "delete gone"]);
     let results = format!(
-        r#""results":[{{"key":"a","operation":"get","record":{record}}},{{"key":"gone","operation":"delete","version":0}}],"revision":2,"succeeded":true"#
+        "\"results\":[{{\"key\":\"a\",\"operation\":\"get\",\"record\":{record}}},\
+         {{\"key\":\"gone\",\"operation\":\"delete\",\"version\":0}}],\"revision\":2,\
+         \"succeeded\":true"
     );
     assert!(done.starts_with(r#"{"committed":true,"#) && done.contains(&results), "{done}");
 }
@@ -199,7 +203,7 @@ fn process_lease_of_one_shard_takes_no_key_of_another() {
 }
 
 #[test]
-fn process_key_with_a_time_to_live_goes_by_itself() {
+fn process_key_with_a_ttl_expires() {
     let node = Node::start(1);
     node.ok(&["put", "short", "x", "--ttl", "1ms"]);
     node.ok(&["put", "long", "x", "--ttl", "1h"]);

@@ -20,7 +20,7 @@ fn lose(dir: &Path, node: u32, shard: u64, key: &str) {
 }
 
 #[test]
-fn process_verify_says_who_differs_and_what_to_do() {
+fn process_verify_reports_the_diverged_replica_and_a_remedy() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
     let server = Server::start(&["dev", path(&dir), "--nodes", "3", "--shards", "2"]);
