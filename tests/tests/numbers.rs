@@ -152,7 +152,7 @@ fn documents_on_functions() -> Vec<Phrase> {
             vec![n(SCHEDULES_MAX), bytes(SCHEDULE_ARGS_BYTES_MAX)],
         ),
         ("keeps its parts for {} minutes", vec![n(UPLOAD_IDLE_MS / 60_000)]),
-        ("the last {} of each shard", vec![bytes(CALL_NOTES_BYTES_MAX)]),
+        ("the last {} of each shard", vec![bytes(CALL_LOG_BYTES_MAX)]),
         ("most {} of the keys that the call read", vec![n(QUERY_READS_MAX)]),
         (
             "took more than {} ms of a node's time and {} fuel",

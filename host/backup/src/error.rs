@@ -40,7 +40,7 @@ pub enum BackupError {
     /// A file is missing or corrupt, but some points in time do not need it.
     #[snafu(display(
         "{source}; `aspen backup restore --to` can still restore {}",
-        moments(ranges)
+        format_ranges(ranges)
     ))]
     PartiallyRestorable { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
     /// The snapshot read ended prematurely on a cluster without a change log.
@@ -62,7 +62,7 @@ pub enum BackupError {
     /// The requested point in time cannot be restored.
     #[snafu(display(
         "{} cannot be restored to {}: it covers {}",
-        path.display(), exact_time(*time), moments(ranges)
+        path.display(), exact_time(*time), format_ranges(ranges)
     ))]
     NoRestorePoint { path: PathBuf, time: Timestamp, ranges: Vec<(Timestamp, Timestamp)> },
     /// The directory for a continuous backup contains unrelated files.
@@ -114,7 +114,7 @@ pub enum BackupError {
 }
 
 /// Formats the restorable time ranges for display.
-pub fn moments(ranges: &[(Timestamp, Timestamp)]) -> String {
+pub fn format_ranges(ranges: &[(Timestamp, Timestamp)]) -> String {
     let range = |(first, last): &(Timestamp, Timestamp)| {
         if first == last {
             exact_time(*first)

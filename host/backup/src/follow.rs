@@ -26,10 +26,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
+use super::create::{Fallback, create_with, in_background};
 use super::error::*;
 use super::files::Files;
 use super::functions;
-use super::make::{Fallback, create_with, in_background};
 use super::manifest::{Manifest, Part, Totals, is_of_disk};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 use super::restore_point::{BASE, bases, find};
@@ -55,7 +55,7 @@ pub struct FollowOptions {
     pub base_every: Duration,
     /// The point-in-time recovery window, or `None` to keep everything.
     pub keep: Option<Duration>,
-    /// The rate limit for full backups, as in [`super::make()`].
+    /// The rate limit for full backups, as in [`super::create()`].
     pub rate: Option<u64>,
 }
 
@@ -357,7 +357,7 @@ async fn base(
 ) -> Result<Manifest, BackupError> {
     let last = numbered(files, BASE, "")?.last().copied().unwrap_or(0);
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
-    let make = |files: Files| async move {
+    let create = |files: Files| async move {
         let progress = |size| report(FollowEvent::Copied(size));
         create_with(client, &files, options.rate, Fallback::None, progress).await
     };
@@ -375,7 +375,7 @@ async fn base(
         let path = unfinished.directory();
         std::fs::remove_dir_all(path).context(IoSnafu { what: "remove", path })?;
     }
-    let manifest = make(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
+    let manifest = create(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
     report(FollowEvent::Base(&manifest));
     let first = options.keep.map(|keep| now().saturating_sub(millis(keep)));
     // The backup has still succeeded, and the next one retries the pruning.

@@ -1,6 +1,6 @@
 //! Full and continuous backups of a cluster, stored as a directory of checksummed files.
 //!
-//! `make.rs` copies a live cluster, `follow.rs` appends subsequent changes, `check.rs` verifies
+//! `create.rs` copies a live cluster, `follow.rs` appends subsequent changes, `check.rs` verifies
 //! checksums, and `restore.rs` creates a new cluster from a backup. `docs/backup-format.md`
 //! specifies the format. Guarantees that a directory with a manifest is complete, because the
 //! manifest is written last.
@@ -9,7 +9,7 @@
 //! - `error`, `files`: errors; checksummed, optionally encrypted files
 //! - `catalog`, `manifest`, `part`, `hash`, `changes`, `functions`: the contents of a backup
 //! - `chain`, `restore_point`: continuous backups and the points in time that they cover
-//! - `throttle`, `make`, `follow`, `recovered`: creating backups
+//! - `throttle`, `create`, `follow`, `recovered`: creating backups
 //! - `merge`, `restore`, `check`: restoring and verifying backups
 
 // The simulator's runtime is a drop-in replacement for tokio.
@@ -27,7 +27,7 @@ mod functions;
 mod chain;
 mod restore_point;
 mod throttle;
-mod make;
+mod create;
 mod follow;
 mod recovered;
 mod merge;
@@ -35,11 +35,11 @@ mod restore;
 mod check;
 
 pub use check::{CheckReport, check, latest};
-pub use error::{BackupError, moments};
+pub use create::create;
+pub use error::{BackupError, format_ranges};
 pub use files::{Files, Keys};
 pub use follow::{FollowEvent, FollowOptions, follow};
 pub use hash::RecordsHash;
-pub use make::make;
 pub use manifest::{Manifest, Totals};
 pub use recovered::save_recovered;
 pub use restore::Restorable;

@@ -27,11 +27,11 @@ use snafu::ensure;
 use tokio::sync::mpsc;
 
 use super::catalog::{Functions, ScheduleContent};
+use super::create::in_background;
 use super::error::*;
 use super::files::Files;
 use super::functions;
 use super::hash::RecordsHash;
-use super::make::in_background;
 use super::manifest::Totals;
 use super::manifest::component_hash;
 use super::merge::{Floors, Reader};

@@ -314,7 +314,7 @@ pub const QUERY_READS_MAX: usize = 1024;
 
 /// Memory for a replica's call log (log lines and faults). The oldest records are evicted first.
 /// With 256 shards, this is up to 64 MiB per node.
-pub const CALL_NOTES_BYTES_MAX: usize = 256 << 10;
+pub const CALL_LOG_BYTES_MAX: usize = 256 << 10;
 
 /// Functions for which a replica keeps metrics. Those called first are tracked.
 pub const FUNCTIONS_COUNTED_MAX: usize = 256;

@@ -174,7 +174,7 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     let (bar, files) =
         (Bar::new("copied"), options.copying.encryption.files(spool.path()).streamed());
     let manifest = tokio_real::select! {
-        made = backup::make(client, &files, options.copying.rate, |size| bar.add(size)) => made.map_err(refused)?,
+        made = backup::create(client, &files, options.copying.rate, |size| bar.add(size)) => made.map_err(refused)?,
         () = stop_signal() => {
             remove_spool(spool.path());
             return Err(interrupted());
@@ -204,7 +204,7 @@ async fn make(
     json: bool,
 ) -> Result<(), Failure> {
     let (bar, files) = (Bar::new("copied"), copying.encryption.files(directory));
-    let made = backup::make(client, &files, copying.rate, |size| bar.add(size)).await;
+    let made = backup::create(client, &files, copying.rate, |size| bar.add(size)).await;
     let manifest = made.map_err(refused)?;
     let (time, hash) = (Timestamp::new(manifest.time), RecordsHash::of_manifest(&manifest));
     bar.end(

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::failure::Failure;
 use crate::print::{emit, size};
-use aspen_backup::{RecordsHash, Totals, moments};
+use aspen_backup::{RecordsHash, Totals, format_ranges};
 
 /// The progress, on standard error if that is a terminal.
 pub struct Bar {
@@ -58,7 +58,7 @@ impl Bar {
         self.bar.finish_and_clear();
         differences.iter().for_each(|line| eprintln!("aspen: warning: {line}"));
         let seconds = self.begun.elapsed().as_secs_f64();
-        let (size, moments) = (size(bytes), moments(ranges));
+        let (size, moments) = (size(bytes), format_ranges(ranges));
         let short = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
         let text =
             format!("{what}: {keys} keys, {size}{short}, as of {moments}, in {seconds:.1} s");

@@ -61,7 +61,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         say(&json!({ "problems": problems, "advice": advice }).to_string())?;
     } else {
         if problems.is_empty() {
-            say(&diagnosis.all_is_well())?;
+            say(&diagnosis.healthy_summary())?;
         }
         problems.iter().try_for_each(|problem| say(problem))?;
         advice.iter().try_for_each(|line| say(&format!("advice: {line}")))?;

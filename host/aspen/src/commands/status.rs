@@ -142,7 +142,7 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     let nodes = &diagnosis.nodes;
     let problems = diagnosis.problems();
     if problems.is_empty() {
-        say(&diagnosis.all_is_well())?;
+        say(&diagnosis.healthy_summary())?;
     }
     problems.iter().try_for_each(|problem| say(problem))?;
     say("\nnode   leads  replicas  applied/s       size")?;

@@ -25,7 +25,7 @@ impl<'a> Diagnosis<'a> {
     }
 
     /// Returns the line for a cluster without problems.
-    pub fn all_is_well(&self) -> String {
+    pub fn healthy_summary(&self) -> String {
         let (nodes, shards) = (self.nodes.len(), self.info.shards);
         let is_fragile = nodes > 1 && self.info.placement.shards.iter().any(|it| it.now.len() < 3);
         let caveat = if is_fragile {

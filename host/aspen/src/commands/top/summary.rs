@@ -181,7 +181,7 @@ fn status(node: &NodeMetrics) -> NodeStatus {
 fn headline(diagnosis: &Diagnosis<'_>) -> String {
     let problems = diagnosis.problems();
     match &problems[..] {
-        [] => diagnosis.all_is_well(),
+        [] => diagnosis.healthy_summary(),
         [problem] => problem.clone(),
         [worst, others @ ..] => {
             format!("{} problems, see `aspen status`: {worst}", others.len() + 1)

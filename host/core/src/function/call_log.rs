@@ -1,4 +1,4 @@
-//! [`CallNotes`]: call logs, faults and per-function metrics.
+//! [`CallLog`]: call logs, faults and per-function metrics.
 //!
 //! Guarantees that each call is recorded once, under its log index. Indexes are the same on every
 //! replica, so a reader can resume at another one. The call log is not replicated: it is in memory,
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::function::called::{CallEndKind, CallReport};
 use crate::function::statistics::FunctionStatistics;
 use crate::ids::{Caller, ComponentHash, ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
-use crate::limits::{CALL_NOTES_BYTES_MAX, FUNCTIONS_COUNTED_MAX};
+use crate::limits::{CALL_LOG_BYTES_MAX, FUNCTIONS_COUNTED_MAX};
 
 /// A record of a call that logged something or faulted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,11 +52,11 @@ impl CallNote {
 }
 
 /// Logs and metrics for the calls that a replica has applied since it opened. Log lines and faults
-/// are kept in a ring buffer of [`CALL_NOTES_BYTES_MAX`] per shard, and counts and histograms per
+/// are kept in a ring buffer of [`CALL_LOG_BYTES_MAX`] per shard, and counts and histograms per
 /// function. Times come from the node's clock. A reader can resume at a new leader without gaps or
 /// duplicates, provided that process has been running long enough.
 #[derive(Debug, Default)]
-pub struct CallNotes {
+pub struct CallLog {
     /// Paired with the request id, which scheduled calls do not have.
     notes: VecDeque<(Option<RequestId>, CallNote)>,
     bytes: usize,
@@ -64,7 +64,7 @@ pub struct CallNotes {
     functions: BTreeMap<(ComponentHash, String), FunctionStatistics>,
 }
 
-impl CallNotes {
+impl CallLog {
     /// Records a call. The request, timestamp and index come from its entry.
     pub fn note(
         &mut self,
@@ -84,7 +84,7 @@ impl CallNotes {
         self.bytes += note.size();
         *self.bytes_by_caller.entry(note.caller).or_default() += note.size();
         self.notes.push_back((request, note));
-        while self.bytes > CALL_NOTES_BYTES_MAX && self.evict().is_some() {}
+        while self.bytes > CALL_LOG_BYTES_MAX && self.evict().is_some() {}
     }
 
     /// Evicts the oldest record of the caller with the most bytes, so a flood affects only its
@@ -128,7 +128,7 @@ mod tests {
     use crate::function::fault::GuestFault;
     use crate::ids::{Fuel, SessionId};
 
-    fn call(notes: &mut CallNotes, index: u64, function: &str, ended: CallEndKind, lines: &[&str]) {
+    fn call(notes: &mut CallLog, index: u64, function: &str, ended: CallEndKind, lines: &[&str]) {
         let component = ComponentHash::of(b"one");
         let log: Vec<String> = lines.iter().map(|line| line.to_string()).collect();
         let called = CallReport { component, ended, fuel: Fuel::new(10), log, scheduled: None };
@@ -150,11 +150,11 @@ mod tests {
 
     #[test]
     fn call_log_is_bounded_and_skips_calls_without_output() {
-        let mut notes = CallNotes::default();
+        let mut notes = CallLog::default();
         call(&mut notes, 1, "f", CallEndKind::Returned, &[]);
         call(&mut notes, 2, "f", CallEndKind::Faulted(GuestFault::OutOfFuel), &[]);
         call(&mut notes, 3, "g", CallEndKind::Aborted, &["hello"]);
-        let indexes = |notes: &CallNotes, after, of: Option<&str>| {
+        let indexes = |notes: &CallLog, after, of: Option<&str>| {
             let of = of.map(|of| of.parse().unwrap());
             let found = notes.after(LogIndex::new(after), of.as_ref());
             found.iter().map(|note| note.index.get()).collect::<Vec<_>>()
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!([1, 2, 4].map(of_request), [None, Some(2), None]);
         let line = "x".repeat(1_000);
         (4..2_000).for_each(|index| call(&mut notes, index, "f", CallEndKind::Returned, &[&line]));
-        assert!(notes.bytes <= CALL_NOTES_BYTES_MAX && notes.notes.len() > 100);
+        assert!(notes.bytes <= CALL_LOG_BYTES_MAX && notes.notes.len() > 100);
         assert_eq!(notes.notes.back().unwrap().1.index.get(), 1_999);
         let [f, g] = &notes.statistics()[..] else { panic!() };
         assert_eq!(

@@ -37,7 +37,7 @@ const SHARDS_AT_ONCE: usize = 16;
 /// Backs up `client`'s cluster to a directory, or resumes an unfinished backup there. Copies at
 /// most `rate` bytes per second if set; otherwise yields to writers. Calls `progress` with the
 /// amount copied since the previous call.
-pub async fn make(
+pub async fn create(
     client: &Client,
     files: &Files,
     rate: Option<u64>,
