@@ -186,7 +186,8 @@ fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
 
 /// Reports a transient error and waits, or returns a permanent one.
 async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<(), BackupError> {
-    if matches!(&error, BackupError::Request { source } if source.kind() == ErrorKind::PermissionDenied)
+    if matches!(&error, BackupError::Request { source }
+        if source.kind() == ErrorKind::PermissionDenied)
     {
         return Err(error);
     }

@@ -71,7 +71,7 @@ async fn cluster_upload_continues_where_it_was_interrupted() {
     let sent = tokio::select! {
         biased;
         sent = arrived => sent.unwrap(),
-        _ = client.functions().upload_with("bank", bank.clone(), stop) => panic!("it is interrupted before"),
+        _ = client.functions().upload_with("bank", bank.clone(), stop) => panic!("not interrupted"),
     };
     assert!(touch(&client, "a").await.is_err_and(|error| error.refusal().is_some()));
     let seen = RefCell::new(vec![]);
