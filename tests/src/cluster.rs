@@ -128,7 +128,7 @@ impl Cluster {
                 assert!(all.iter().all(|status| status.digest == all[0].digest), "{all:#?}");
                 return all[0].digest;
             }
-            assert!(Instant::now() < end, "replicas do not catch up: {all:#?}");
+            assert!(Instant::now() < end, "replicas did not catch up: {all:#?}");
             pause().await;
         }
     }

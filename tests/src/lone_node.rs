@@ -90,7 +90,7 @@ impl Store {
             let status = node.shard_status(shard).unwrap();
             node.leads(shard) && status.applied == status.last
         };
-        until("the node leads", async || node.router().all().all(has_all)).await;
+        until("the node is the leader", async || node.router().all().all(has_all)).await;
         node.founded().await;
         let client = node.client().await.unwrap();
         Store { node, client, clock, _directory: directory }

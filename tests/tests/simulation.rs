@@ -36,7 +36,7 @@ const CROSS_SHARD_SEEDS: Range<u64> = 1..41;
 const BUG_SEEDS: Range<u64> = 1..2_001;
 
 /// The arguments that best exercise the timestamp rules.
-const MOMENTS: &str = "--workload pointintime --shards 3";
+const POINTS_IN_TIME: &str = "--workload pointintime --shards 3";
 
 /// The arguments under which calls use their context as keys.
 const STAMPS: &str = "--workload stamps --shards 3";
@@ -247,7 +247,7 @@ fn simulation_backups_through_moves_partitions_and_power_failures_are_restored()
 
 #[test]
 fn simulation_past_and_marks_agree_with_a_model_that_keeps_everything() {
-    Simulator::build().must_pass(&[MOMENTS], CROSS_SHARD_SEEDS);
+    Simulator::build().must_pass(&[POINTS_IN_TIME], CROSS_SHARD_SEEDS);
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn conditions(bug: Bug) -> &'static str {
         | Bug::EqualTime
         | Bug::UnconfirmedMark
         | Bug::MarkBeforeFinish
-        | Bug::MarkOvertakes => MOMENTS,
+        | Bug::MarkOvertakes => POINTS_IN_TIME,
         // Requires a read of old history on a rebuilt replica.
         Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
         Bug::OldPermissions => "--scenario removal",

@@ -220,7 +220,7 @@ fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
         served += 1;
     }
     let uploaded = uploading.wait_with_output().unwrap();
-    assert_eq!(uploaded.status.code(), Some(1));
+    assert_eq!(uploaded.status.code(), Some(2));
     assert!(text(&uploaded).contains("takes more than 10 s to compile"), "{}", text(&uploaded));
     assert!(served > 3, "{served} requests served meanwhile");
 

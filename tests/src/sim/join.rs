@@ -22,7 +22,7 @@ pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Tra
     }
     let (address, none) = (node_address(number), |_: &Error| false);
     let node = until_done("adding a node", || client.admin().add_node(&address), none).await;
-    let node = node.expect("only a removal can be done before");
+    let node = node.expect("only a removal can already be complete");
     let is_in = move |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
     let info = until_settled("an added node that is not there", client, is_in).await;
     let nodes = info.placement.nodes.values();
@@ -67,7 +67,7 @@ where
     };
     let done = timeout(CONVERGE_WAIT, attempts).await;
     done.unwrap_or_else(|_| {
-        panic!("liveness: {what} is not done within {CONVERGE_WAIT:?}: {last:?}")
+        panic!("liveness: {what} did not finish within {CONVERGE_WAIT:?}: {last:?}")
     })
 }
 

@@ -44,7 +44,7 @@ struct Guest {
 
 impl Guest {
     /// Records that a request started at `begun` was served.
-    fn note_served(&mut self, begun: Instant) {
+    fn record_served(&mut self, begun: Instant) {
         let is_unknown_peer = self.removed.is_some_and(|removed| begun > removed);
         assert!(!is_unknown_peer, "access: a client without permissions is served");
         self.served += 1;
@@ -56,15 +56,15 @@ fn lock(guest: &Mutex<Guest>) -> MutexGuard<'_, Guest> {
 }
 
 /// Repeatedly removes a principal while a node is partitioned.
-pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: &Trace) {
-    let [guests, guest] = ["guests", "guest"].map(|name| Name::new(name).expect("it is a name"));
-    let permissions = vec!["read:guarded/*".parse().expect("it is a permission")];
+pub async fn remove_while_partitioned(cluster: &SimCluster, client: &Client, trace: &Trace) {
+    let [guests, guest] = ["guests", "guest"].map(|name| Name::new(name).expect("valid name"));
+    let permissions = vec!["read:guarded/*".parse().expect("valid permission")];
     let role = AccessChange::SetRole { role: guests.clone(), permissions };
     change(client, role).await;
     let put = async || client.put(KEY, "value").await.map_err(|_| ());
     while put().await.is_err() {}
     let key = Caller::new(*client_key(GUEST).as_bytes());
-    let (_, list) = super::site::insist(|| client.admin().access()).await;
+    let (_, list) = super::site::retry_until_ok(|| client.admin().access()).await;
     let initial_admin = list.find(key).expect("the first list has all clients").clone();
     change(client, AccessChange::RemovePrincipal { principal: initial_admin }).await;
     let back = AccessChange::SetPrincipal {
@@ -89,20 +89,20 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
         sleep(Duration::from_millis(rand::random_range(0..3_000))).await;
         change(client, AccessChange::RemovePrincipal { principal: guest.clone() }).await;
         lock(&state).removed = Some(Instant::now());
-        trace.event("the guest has no permission any more");
+        trace.event("the guest's permissions are revoked");
         sleep(Duration::from_millis(rand::random_range(0..5_000))).await;
         lock(&state).removed = None;
         cut_off(cluster, number, false);
         change(client, back.clone()).await;
     }
     lock(&state).is_over = true;
-    reads.await.expect("the guest ends without a panic");
+    reads.await.expect("the guest does not panic");
 }
 
 async fn change(client: &Client, change: AccessChange) {
     let none = |_: &Error| false;
     until_done(
-        "a change of the access list",
+        "an access list change",
         || client.admin().change_access(change.clone()),
         none,
     )
@@ -122,7 +122,7 @@ async fn read(client: Client, state: Arc<Mutex<Guest>>) {
         let begun = Instant::now();
         let read = client.get_many([KEY], ReadAt::Stale(AGE_MAX)).await;
         if read.is_ok() {
-            lock(&state).note_served(begun);
+            lock(&state).record_served(begun);
         }
         sleep(Duration::from_millis(rand::random_range(1..100))).await;
     }

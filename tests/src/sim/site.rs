@@ -66,7 +66,7 @@ impl Worker {
     }
 
     /// Records a client event.
-    pub fn note(&self, what: impl std::fmt::Display) {
+    pub fn log(&self, what: impl std::fmt::Display) {
         self.trace.event(format_args!("c{} {what}", self.number));
     }
 }
@@ -117,7 +117,7 @@ pub fn is_outage(error: &Error) -> bool {
 }
 
 /// Retries an essential request until it succeeds.
-pub async fn insist<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
+pub async fn retry_until_ok<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
     request: impl Fn() -> F,
 ) -> T {
     for _ in 0..100 {
@@ -127,5 +127,5 @@ pub async fn insist<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
         }
     }
     let error = request().await.err().map(|error| error.to_string());
-    panic!("liveness: what must be done first is refused for long: {error:?}")
+    panic!("liveness: a setup request keeps failing: {error:?}")
 }

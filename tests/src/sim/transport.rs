@@ -159,11 +159,11 @@ impl Transport for SimTransport {
                 Ok(Ok(WireReply::Answered(body))) => Ok(body),
                 Ok(Ok(WireReply::Refused(reason))) => Err(NetError::Refused { peer, reason }),
                 Ok(Ok(WireReply::Dismissed)) => {
-                    let source = Arc::new(io::Error::other("the peer ended the connection"));
+                    let source = Arc::new(io::Error::other("the peer closed the connection"));
                     Err(NetError::ConnectionLost { peer, sent: true, source })
                 }
                 Ok(Ok(WireReply::OtherPeer)) => {
-                    let source = Arc::new(io::Error::other("another peer lives there"));
+                    let source = Arc::new(io::Error::other("a different peer has this address"));
                     Err(NetError::Unreachable { peer, source })
                 }
                 Ok(Err(error)) => {

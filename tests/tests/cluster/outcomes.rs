@@ -11,7 +11,7 @@ use aspen_tests::cluster::Cluster;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-/// What happens to a request.
+/// The way in which the transport handles a request.
 #[derive(Clone, Debug)]
 enum Fate {
     Deliver,

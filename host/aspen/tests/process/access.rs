@@ -30,7 +30,7 @@ fn process_principal_calls_one_function_and_does_nothing_else() {
     let denied = |args: &[&str], needs: &str| {
         let (code, output, errors) = with(&till, args);
         let want = format!("aspen: access denied: this request requires the permission {needs}");
-        assert_eq!((code, &output[..], errors), (1, "", want), "{args:?}");
+        assert_eq!((code, &output[..], errors), (9, "", want), "{args:?}");
     };
     denied(&["call", "bank", "open", "--key", "account/ben", "ben", "1"], "call:bank:open");
     denied(&["get", "account/ada"], "read:account/ada");
@@ -54,7 +54,7 @@ fn process_principal_calls_one_function_and_does_nothing_else() {
     assert_eq!(node.ok(&["auth", "who", "call:bank:balance"]), "founder\ntill-1");
     node.ok(&["auth", "remove", "till-1"]);
     let (code, _, errors) = with(&till, &balance);
-    assert!(code == 1 && errors.contains("is not a client of this cluster"), "{code} {errors}");
+    assert!(code == 9 && errors.contains("is not a client of this cluster"), "{code} {errors}");
     let log = node.ok(&["auth", "log"]);
     assert!(log.ends_with("by founder: principal till-1 removed"), "{log}");
 }
@@ -105,7 +105,7 @@ fn process_client_keeps_its_secret_and_expires() {
     assert!(refused.0 == 1 && refused.2.contains("a key is never replaced"), "{refused:?}");
     let public = node.ok(&["auth", "add", "reader", "--role", "reader", "--key", &key]);
     let (code, _, errors) = with(&public, &["scan"]);
-    assert!(code != 0 && errors.contains("carries no secret key"), "{errors}");
+    assert!(code != 0 && errors.contains("has no secret key"), "{errors}");
     let ticket = node.ok(&["auth", "complete", &public, "--key-file", path(&file)]);
     let again = node.run(&["auth", "complete", &ticket, "--key-file", path(&file)]);
     assert!(again.0 == 1 && again.2.contains("has a secret already"), "{again:?}");
@@ -143,7 +143,7 @@ fn process_client_keeps_its_secret_and_expires() {
     let kept = node.ok(&["auth", "--json"]);
     assert!(kept.contains(r#""budget":900"#), "{kept}");
     let (code, _, errors) = with(&ticket, &["scan"]);
-    assert!(code == 1 && errors.contains("has expired or been revoked"), "{code} {errors}");
+    assert!(code == 9 && errors.contains("has expired or been revoked"), "{code} {errors}");
 }
 
 #[test]

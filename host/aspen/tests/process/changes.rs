@@ -29,8 +29,8 @@ fn process_watch_reports_changes_and_continues_with_its_token() {
     let (_, output, _) = node.run(&["watch", "--from", token, "--commits", "1", "--before"]);
     assert_eq!(timeless(&output), ["s0 r3 delete a (was 2)"]);
     assert_eq!(node.run(&["watch", "--from", "r2", "--commits", "1", "--prev"]).1, output);
-    node.fails("watch --from r99", 1, "has not reached r99");
-    node.fails("watch --from 2999-01-01T00:00:00Z", 1, "the timestamp is in the future");
+    node.fails("watch --from r99", 2, "has not reached r99");
+    node.fails("watch --from 2999-01-01T00:00:00Z", 2, "the timestamp is in the future");
     node.fails(&format!("watch a --from {token}"), 2, "the token brings its prefix");
     let args = ["watch", "b/", "--from", "1h", "--commits", "1", "--json", "--keys-only"];
     let line = node.ok(&args);
@@ -56,7 +56,7 @@ fn process_watch_reports_cuts_of_all_shards() {
     node.ok(&["txn", "set a 1", "set b 1", "set c 1"]);
     node.ok(&["put", "a", "2"]);
     let (code, _, errors) = node.run(&["watch", "--from", "r1"]);
-    assert!(code != 0 && errors.contains("give a time"), "{errors}");
+    assert!(code != 0 && errors.contains("specify a timestamp"), "{errors}");
     let (code, output, _) = node.run(&["watch", "--cuts", "--from", "start", "--timeout", "2s"]);
     let lines = timeless(&output);
     assert_eq!((code, lines.last()), (0, Some(&"everything up to here")), "{output}");
@@ -115,10 +115,10 @@ fn process_history_of_a_key_is_read_until_it_is_forgotten() {
     assert_eq!(node.run(&["get", "a", "--at", "r0"]).0, 4);
     assert_eq!(node.run(&["get", "a"]).0, 4);
     let (code, _, errors) = node.run(&["get", "a", "--at", "r99"]);
-    assert!(code == 1 && errors.contains("s0 is at r4"), "{errors}");
+    assert!(code == 2 && errors.contains("s0 is at r4"), "{errors}");
     let (code, _, errors) = node.run(&["get", "a", "--at", "2999-01-01T00:00:00Z"]);
-    assert!(code == 1 && errors.contains("is in the future"), "{errors}");
-    node.fails("scan --at r99", 1, "s0 is at r4 and has not reached r99");
+    assert!(code == 2 && errors.contains("is in the future"), "{errors}");
+    node.fails("scan --at r99", 2, "s0 is at r4 and has not reached r99");
     assert_eq!(node.run(&["data", "versions", "never"]).0, 4);
     drops_history(&node);
 }
@@ -139,7 +139,7 @@ fn drops_history(node: &Node) {
     let off =
         "aspen: the change log is disabled; enable it with `aspen cluster retention --time 1h`";
     for line in ["get a --at r1", "scan --at r1", "data versions a", "watch", "watch --cuts"] {
-        node.fails(line, 1, off);
+        node.fails(line, 11, off);
     }
     assert_eq!(
         node.ok(&["cluster", "retention", "--time", "0", "--size", "0"]),
@@ -149,7 +149,7 @@ fn drops_history(node: &Node) {
     assert!(on.starts_with("s0  keeps 1h and at most 67 MB"), "{on}");
     node.ok(&["cluster", "retention", "--time", "2h", "--size", "1GiB"]);
     for line in ["get a --at r1", "scan --at r1", "scan --at 1h", "watch --cuts --from 1h"] {
-        node.fails(line, 1, "changes up to r4 are no longer retained");
+        node.fails(line, 11, "changes up to r4 are no longer retained");
     }
     assert!(matches!(horizon(), (Some(4), Some(1..))), "{:?}", horizon());
     assert!(node.does("status").contains("changes are kept since 20"));

@@ -107,7 +107,7 @@ fn process_directory_of_a_refused_start_is_left_as_it_was() {
         (&[][..], 1, "does not contain an Aspen node"),
         (&["--init", "--shards", "0"], 1, "a cluster must have 1 to 256 shards"),
         (&["--init", "--listen", &taken], 1, "cannot bind"),
-        (&join, 3, "no answer from the cluster within 1s"),
+        (&join, 3, "request timed out after 1s"),
     ] {
         let (ended, errors) = refused(&[&data, args].concat());
         assert!(ended == code && errors.contains(expect), "{args:?}: {ended} {errors}");

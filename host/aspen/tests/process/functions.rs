@@ -168,7 +168,7 @@ fn process_dry_run_makes_the_past_calls_again() {
     assert_eq!(node.does(&format!("{balance} --at r2")), "7", "before the transfer");
     let json = node.does(&format!("{balance} --at r2 --json"));
     assert!(json.contains(r#""revision":2"#) && json.contains(r#""value":"7""#), "{json}");
-    node.fails(&format!("{balance} --at r99"), 1, "has not reached r99");
+    node.fails(&format!("{balance} --at r99"), 2, "has not reached r99");
 
     let try_with = |component: &str, more: &[&str]| {
         node.ok(&[&["function", "replay", "bank", "--component", component], more].concat())
@@ -213,7 +213,7 @@ fn refuses_dry_runs(node: &Node, component: ComponentHash) {
     });
     let dry_run = "function replay bank --component bank-next --since 10m";
     node.does("cluster retention --time 0");
-    node.fails(dry_run, 1, "the change log is disabled");
+    node.fails(dry_run, 11, "the change log is disabled");
     node.does("cluster retention --time 1h");
-    node.fails(dry_run, 1, "are no longer retained");
+    node.fails(dry_run, 11, "are no longer retained");
 }

@@ -40,7 +40,7 @@ fn process_ticket_of_a_joined_node_is_revoked_with_the_node() {
     assert_eq!(removed.0, 0, "{removed:?}");
     joined.kill();
     let (code, _, errors) = with(&second, "get a");
-    assert!(code == 1 && errors.contains("node n2, which was removed"), "{code} {errors}");
+    assert!(code == 9 && errors.contains("node n2, which was removed"), "{code} {errors}");
     assert_eq!(with(&third, "get a").1, "1");
 }
 
@@ -59,7 +59,7 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     node.fails("auth rotate founder --overlap 0s", 1, "cannot revoke your own permissions");
     let initial_admin = node.does("auth rotate founder");
     assert_eq!(with(&initial_admin, "auth rotate founder --finish").0, 0);
-    assert_eq!(node.run(&["get", "code"]).0, 1, "the first ticket is revoked");
+    assert_eq!(node.run(&["get", "code"]).0, 9, "the first ticket is revoked");
 
     assert!(with(&new, "auth holdings").2.contains("permission admin"));
     let held: Json = with(&initial_admin, "auth holdings --json").1.parse().unwrap();

@@ -143,7 +143,7 @@ fn process_request_has_one_id_from_the_client_to_apply() {
     assert_eq!(code, 0, "{reported}");
     let sent = reported.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
     let sent = sent.map(|event| event["fields"].clone()).next_back().unwrap();
-    assert_eq!((&sent["message"], &sent["shard"]), (&"sends a write".into(), &"s0".into()));
+    assert_eq!((&sent["message"], &sent["shard"]), (&"sending write".into(), &"s0".into()));
     let events = node.end();
     let events = events.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
     let events: Vec<Json> = events.collect();

@@ -81,7 +81,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
         "call bank open --key {t} {t}ada 1",
     );
     for line in ["put account/{t}x 1", open, &format!("{open} --cross-shard")] {
-        node.fails(line, 1, over);
+        node.fails(line, 10, over);
     }
     let across =
         node.run(&["txn", "set a 1", "set b 1", "set c 1", "set d 1", "set account/{t}x 1"]);
@@ -90,7 +90,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
     node.does(open);
     node.does("auth quota log/* --size 30");
     let node = node.crash();
-    node.fails("put log/1 123456", 1, "log/* is limited to 30 bytes (10 on this shard)");
+    node.fails("put log/1 123456", 10, "log/* is limited to 30 bytes (10 on this shard)");
     assert_eq!(node.run(&["cluster", "verify"]).0, 0);
 
     node.does("auth role logger write:log/*");
@@ -120,27 +120,27 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
         node.does(&format!("function sign {file} --name {name} --key-file {key}"))
     };
     let upload = format!("upload {bank} --name shop --signature {bank}.sig");
-    node.fails(&format!("upload {bank} --name shop"), 1, unsigned);
+    node.fails(&format!("upload {bank} --name shop"), 9, unsigned);
     sign(&bank, "shop", &other);
-    node.fails(&upload, 1, unsigned);
+    node.fails(&upload, 9, unsigned);
     sign(&bank, "shop-test", &good);
     node.fails(&upload, 1, "signed for the name shop-test");
     let renamed =
         std::fs::read_to_string(format!("{bank}.sig")).unwrap().replace("shop-test", "shop");
     write(&node, "bank.wasm.sig", renamed);
-    node.fails(&upload, 1, "the signature is not valid for this component");
+    node.fails(&upload, 2, "the signature is not valid for this component");
     sign(&bank, "shop", &good);
     node.does(&upload);
 
     node.does(&format!("upload {who} --name free"));
     let alias = "function alias shop free --allow-breaking";
-    node.fails(alias, 1, unsigned);
-    node.fails("function canary shop --to free --percent 5 --allow-breaking", 1, unsigned);
+    node.fails(alias, 9, unsigned);
+    node.fails("function canary shop --to free --percent 5 --allow-breaking", 9, unsigned);
     node.fails(&format!("{alias} --signature {bank}.sig"), 1, "signed for another component");
     node.fails(&format!("{alias} --signature {bank}"), 1, "no file of `aspen function sign`");
     node.fails(
         &format!("function sign {who} --name a --key-file {good} --output {good}"),
-        1,
+        9,
         "is not a signature",
     );
     sign(&who, "shop", &good);
@@ -148,7 +148,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     let node = node.crash();
     node.does("function rollback shop");
     node.does("auth remove ci");
-    node.fails("function rollback shop", 1, "no principal has the permission sign:shop");
+    node.fails("function rollback shop", 9, "no principal has the permission sign:shop");
     node.does("call shop open --key account/ada ada 1");
     node.does("auth remove-role release");
     node.does("function rollback shop");
@@ -168,7 +168,7 @@ fn process_invitation_lets_one_node_in_once() {
     let once = node.does("auth invite n2");
     let second = join("n2", &once).unwrap();
     refused("other", &once, "has already been used");
-    assert_eq!(with(&once, "get a").0, 1);
+    assert_eq!(with(&once, "get a").0, 9);
 
     let key = node.does(&format!("auth new-key {}", node.file("n3/node.key")));
     let named = node.does(&format!("auth invite n3 --node-key {key}"));
@@ -205,7 +205,7 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
     (0..3).for_each(|_| assert_eq!(with(ada, "put a 1").0, 1));
     assert!(with(ada, "auth audit").2.contains("permission admin"));
     node.does("auth remove ada");
-    assert_eq!(with(ada, "get a").0, 1);
+    assert_eq!(with(ada, "get a").0, 9);
 
     let events = |kind: &str| -> Vec<Json> {
         let lines = node.does(&format!("auth audit --json --kind {kind}"));
@@ -256,7 +256,7 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
     {
         node.fails(
             &line.replace("KEY", "_aspen/audit/change/0"),
-            1,
+            2,
             "only plain scans and watches",
         );
     }
@@ -279,7 +279,7 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
         keeper.commit(client.transaction()).await.unwrap();
 
         let mut watch = client.watch(all(), Default::default()).await.unwrap();
-        assert_eq!(with(&ada, "function unschedule x --key k").0, 1);
+        assert_eq!(with(&ada, "function unschedule x --key k").0, 9);
         let (key, event) = loop {
             let change = watch.recv().await.unwrap().changes.pop().unwrap();
             let event: Json =

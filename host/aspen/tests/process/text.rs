@@ -78,7 +78,7 @@ fn process_exit_code_reports_the_kind_of_failure() {
         assert!(found == code && errors.contains(want), "{args:?}: {found} {errors}");
     };
     let call = |function: &'static str| ["call", "echo", function, "--key", "k"];
-    check(&["put", "a", "1", "--ttl", "0"], 1, "TTL is 0 ms");
+    check(&["put", "a", "1", "--ttl", "0"], 2, "TTL is 0 ms");
     check(&["put", "a"], 2, "<VALUE>");
     check(&["delte", "a"], 2, "'delete'");
     check(&["get", "a"], 4, "a: not found");

@@ -146,7 +146,7 @@ fn process_txn_reads_files_and_standard_input() {
     let (code, _, errors) = reported(child.wait_with_output().unwrap());
     assert_eq!(code, 2);
     assert!(errors.starts_with("aspen: line 2: expected read, unchanged, if,"), "{errors}");
-    assert_eq!(node.run(&["txn", "#"]), (2, String::new(), "aspen: the request is empty".into()));
+    assert_eq!(node.run(&["txn", "#"]), (2, String::new(), "aspen: transaction is empty".into()));
     assert_eq!(node.run(&["txn", "get a", "--file", file]).0, 2);
     let refused = "aspen: TTL is 0 ms; the valid range is 1 to 315360000000".to_string();
     assert_eq!(node.run(&["txn", "grant ttl 0s"]), (1, String::new(), refused));
@@ -169,7 +169,7 @@ fn process_lease_holds_keys_until_it_is_over() {
     let (code, _, errors) = node.run(&["lease", "show", "0:1"]);
     assert_eq!((code, &errors[..]), (4, "aspen: lease 0:1: not found"));
     let (code, _, errors) = node.run(&["put", "b", "1", "--lease", "0:1"]);
-    assert_eq!((code, &errors[..]), (1, "aspen: lease 0:1 does not exist or has expired"));
+    assert_eq!((code, &errors[..]), (4, "aspen: lease 0:1 does not exist or has expired"));
     assert_eq!(node.run(&["put", "b", "1", "--lease", "0:1", "--ttl", "1s"]).0, 2);
     let (code, _, errors) = node.run(&["put", "b", "1", "--lease", "1"]);
     assert!(code == 2 && errors.contains("expected a lease ID such as 7:2"), "{errors}");
@@ -194,7 +194,7 @@ fn process_lease_of_one_shard_takes_no_key_of_another() {
         "aspen: lease {theirs} and the key are on different shards: grant a lease on the \
             key's shard"
     );
-    assert_eq!((code, errors), (1, refused));
+    assert_eq!((code, errors), (2, refused));
     assert_eq!(node.run(&["get", "a"]).0, 4);
     node.ok(&["put", &key, "1", "--lease", theirs]);
     // A lease id includes its shard, so no key is needed to find the lease.

@@ -94,7 +94,7 @@ fn process_verify_names_a_node_that_is_down() {
     let (code, text, errors) = run(first, &["--timeout", "20", "cluster", "verify"]);
     assert!(code == 3 && text.ends_with("  n1 n2"), "{text}{errors}");
     assert!(
-        errors.starts_with("aspen: s0 on n3 is not verified: it does not answer: "),
+        errors.starts_with("aspen: s0 on n3 is not verified: node is unreachable: "),
         "{errors}"
     );
 }

@@ -134,7 +134,7 @@ impl Admin<'_> {
             .link()
             .send_to_any(CHANGE_TIMEOUT, &request)
             .await
-            .map_err(Error::in_write)?
+            .map_err(Error::in_reconfiguration)?
         {
             Response::AccessChanged { silent, .. } => Ok(silent),
             _ => Err(Error::bad_outcome()),

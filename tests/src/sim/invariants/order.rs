@@ -31,6 +31,6 @@ impl Order {
         let after = revisions.range(applied..).next();
         assert!(after.is_none_or(|(_, r)| revision <= r), "{at}: {revision} before {after:?}");
         let same = *revisions.entry(*applied).or_insert(*revision);
-        assert_eq!(same, *revision, "{at}: another replica has another revision");
+        assert_eq!(same, *revision, "{at}: replicas disagree on the revision");
     }
 }

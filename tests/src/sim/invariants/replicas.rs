@@ -26,7 +26,7 @@ impl Replicas {
         let first = *self.digests.entry((*shard, *applied)).or_insert(*digest);
         assert_eq!(
             first, *digest,
-            "replicas: {node} computed otherwise than another at {shard} {applied}"
+            "replicas: {node} diverged from another replica at {shard} {applied}"
         );
     }
 
@@ -77,7 +77,7 @@ pub async fn stored_alike(client: &Client, shards: u16) {
             let is_asked_again =
                 verified.replicas.iter().all(may_deliver_later) && asked < ASKED_MAX;
             let is_alike = verified.differing().is_empty() && is_asked_again;
-            assert!(is_alike, "replicas: what is stored differs: {verified:?}");
+            assert!(is_alike, "replicas: stored states differ: {verified:?}");
         }
     }
 }

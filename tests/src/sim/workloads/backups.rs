@@ -12,7 +12,7 @@ use aspen_core::change::ChangeSet;
 use crate::sim::site::Worker;
 
 /// The number of watermarks after which the watch restarts from its token, as a new process would.
-const MARKS: usize = 5;
+const WATERMARKS: usize = 5;
 
 struct Backup {
     time: Timestamp,
@@ -34,10 +34,10 @@ pub async fn back_up(worker: Worker) {
                 assert!(error.horizon().is_none(), "backup: changes are missing");
                 return;
             }
-            Err(error) => worker.note(format_args!("backup: {error}")),
+            Err(error) => worker.log(format_args!("backup: {error}")),
         }
     }
-    worker.note(format_args!("{compared} moments of a backup compared"));
+    worker.log(format_args!("{compared} restore points compared"));
 }
 
 async fn scan(worker: &Worker, time: Timestamp) -> Result<Vec<Item>, Error> {
@@ -64,7 +64,7 @@ async fn follow(
             backup.insert(Backup { time, records, changes: vec![], until: time, token })
         }
     };
-    for _ in 0..MARKS {
+    for _ in 0..WATERMARKS {
         let mark = worker.client.watermark(KeyRange::all()).await?;
         let mut changes = vec![];
         while let Some(set) = watch.recv_until(&mark).await? {
@@ -76,7 +76,7 @@ async fn follow(
         let time = Timestamp::new(time);
         let expected = scan(worker, time).await?.into_iter().map(|item| (item.key, item.record));
         let expected: BTreeMap<Key, Record> = expected.collect();
-        assert_eq!(backup.as_of(time), expected, "backup: another state as of {time:?}");
+        assert_eq!(backup.as_of(time), expected, "backup: wrong state as of {time:?}");
         *compared += 1;
     }
     Ok(())

@@ -3,7 +3,7 @@
 use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, Val};
 
 use crate::sim::invariants::money;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
 
 /// One tag: all accounts live on one shard.
 const TAG: &str = "{bank}";
@@ -12,7 +12,7 @@ const CENTS: u64 = 1_000;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.functions().upload("bank", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("bank", component.clone())).await;
     for account in 0..ACCOUNTS {
         let args = [Val::String(name(account)), Val::U64(CENTS)];
         // A retry after a lost session finds the account already open.
@@ -28,7 +28,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..3).map(|_| site.client(work)).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            let accounts = insist(|| audit(&client)).await;
+            let accounts = retry_until_ok(|| audit(&client)).await;
             money::check(&accounts, ACCOUNTS * CENTS);
         })
     };
@@ -67,12 +67,12 @@ async fn work(worker: Worker) {
 async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
     match worker.client.call("bank", "transfer", TAG, &args).await {
-        Ok(reply) => worker.note(format_args!("call {from} to {to} {cents} at {}", reply.revision)),
+        Ok(reply) => worker.log(format_args!("call {from} to {to} {cents} at {}", reply.revision)),
         // Insufficient funds, a self-transfer, or an unknown outcome.
         Err(error) if error.kind() == ErrorKind::FunctionError || is_outage(&error) => {
-            worker.note(format_args!("call {from} to {to} {cents}: {error}"));
+            worker.log(format_args!("call {from} to {to} {cents}: {error}"));
         }
-        Err(error) => panic!("bank: a transfer cannot end so: {error}"),
+        Err(error) => panic!("bank: a transfer had an unexpected result: {error}"),
     }
 }
 
@@ -84,13 +84,13 @@ async fn transact(worker: &Worker, from: u64, to: u64, cents: u64) {
             Ok::<u64, Error>(u64::from_le_bytes(bytes))
         };
         let (has, had) = (read(from).await?, read(to).await?);
-        let Some(left) = has.checked_sub(cents) else { return Err(t.abort("too few cents")) };
+        let Some(left) = has.checked_sub(cents) else { return Err(t.abort("insufficient funds")) };
         t.put(key(from), left.to_le_bytes());
         t.put(key(to), (had + cents).to_le_bytes());
         Ok(())
     });
     match done.await {
-        Ok(done) => worker.note(format_args!("moved {from} to {to} {cents} at {}", done.revision)),
-        Err(error) => worker.note(format_args!("moved {from} to {to} {cents}: {error}")),
+        Ok(done) => worker.log(format_args!("moved {from} to {to} {cents} at {}", done.revision)),
+        Err(error) => worker.log(format_args!("moved {from} to {to} {cents}: {error}")),
     }
 }

@@ -12,13 +12,13 @@ use aspen_client::{
 };
 use madsim::time::{sleep, timeout};
 
-use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, insist, is_outage};
+use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, retry_until_ok, is_outage};
 use crate::sim::workloads::backups;
 
 const ACCOUNTS: u64 = 8;
 const CENTS: u64 = 1_000;
 /// Scans during which notes are written.
-const LOOKS: usize = 4;
+const CHECKS: usize = 4;
 
 /// No tag: the accounts live on all shards.
 fn name(account: u64) -> String {
@@ -31,9 +31,9 @@ fn key(account: u64) -> String {
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.functions().upload("bank", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("bank", component.clone())).await;
     for account in 0..ACCOUNTS {
-        insist(|| client.put(key(account), CENTS.to_le_bytes())).await;
+        retry_until_ok(|| client.put(key(account), CENTS.to_le_bytes())).await;
     }
 }
 
@@ -43,7 +43,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     clients.push(site.client(backups::back_up));
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            let cents = insist(|| audit(&client)).await;
+            let cents = retry_until_ok(|| audit(&client)).await;
             assert_eq!(cents, ACCOUNTS * CENTS, "money: at the end");
             // Do this in one run out of eight, because an idle minute costs as much as the rest of
             // the run.
@@ -115,7 +115,7 @@ async fn work(worker: Worker) {
                 Ok(seen) => {
                     assert_eq!(seen, (ACCOUNTS * CENTS, ACCOUNTS), "money: seen by a range");
                 }
-                Err(error) => worker.note(format_args!("audit of a range: {error}")),
+                Err(error) => worker.log(format_args!("audit of a range: {error}")),
             }
             continue;
         }
@@ -126,7 +126,7 @@ async fn work(worker: Worker) {
             };
             match seen {
                 Ok(cents) => assert_eq!(cents, ACCOUNTS * CENTS, "money: seen by an audit"),
-                Err(error) => worker.note(format_args!("audit: {error}")),
+                Err(error) => worker.log(format_args!("audit: {error}")),
             }
             continue;
         }
@@ -159,7 +159,7 @@ async fn scan(worker: &Worker) {
             let is_whole = accounts == ACCOUNTS || options.at.is_some();
             assert!(is_whole && seen == accounts * CENTS, "money: seen by a scan {options:?}");
         }
-        Err(error) => worker.note(format_args!("scan: {error}")),
+        Err(error) => worker.log(format_args!("scan: {error}")),
     }
 }
 
@@ -195,11 +195,11 @@ async fn follow(worker: Worker) {
                 cents.insert(change.key, u64::from_le_bytes(balance));
             }
             let sum: u64 = cents.values().sum();
-            assert_eq!(sum, cents.len() as u64 * CENTS, "money: in a cut up to {:?}", cut.time);
+            assert_eq!(sum, cents.len() as u64 * CENTS, "money: in a batch up to {:?}", cut.time);
             from = WatchFrom::Time(cut.time);
         }
     }
-    worker.note(format_args!("followed {} accounts", cents.len()));
+    worker.log(format_args!("followed {} accounts", cents.len()));
 }
 
 /// Writes pairs of keys in sequence during consistent and transactional scans. No scan may see a
@@ -215,21 +215,21 @@ async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
                 if worker.client.put(&key, "").await.is_err() {
                     return;
                 }
-                acknowledged.lock().expect("nobody panics with it").push(key);
+                acknowledged.lock().expect("lock is not poisoned").push(key);
             }
         }
     };
     let look = async {
-        for _ in 0..LOOKS {
-            let before = acknowledged.lock().expect("nobody panics with it").clone();
-            look_at_notes(worker, before).await;
+        for _ in 0..CHECKS {
+            let before = acknowledged.lock().expect("lock is not poisoned").clone();
+            check_notes(worker, before).await;
         }
         is_over.store(true, Ordering::Relaxed);
     };
     futures::join!(write, look);
 }
 
-async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
+async fn check_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     let at = if rand::random_range(0..3) == 0 { past(worker).await } else { None };
     if at.is_some() {
         // They may be later than that timestamp.
@@ -252,14 +252,14 @@ async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     };
     let found: Vec<Key> = match found {
         Ok(found) => found,
-        Err(error) => return worker.note(format_args!("scan: {error}")),
+        Err(error) => return worker.log(format_args!("scan: {error}")),
     };
     let found: BTreeSet<String> = found.iter().map(Key::to_string).collect();
     let missed = acknowledged.iter().find(|key| !found.contains(*key));
-    assert_eq!(missed, None, "a scan misses what was acknowledged before it");
+    assert_eq!(missed, None, "a scan missed an acknowledged write");
     let mut seconds = found.iter().filter_map(|key| key.strip_suffix("/2"));
     let alone = seconds.find(|pair| !found.contains(&format!("{pair}/1")));
-    assert_eq!(alone, None, "a scan sees what came later and not what came first");
+    assert_eq!(alone, None, "a scan saw a later write without an earlier one");
 }
 
 /// An idle view is closed.
@@ -268,17 +268,17 @@ async fn expire(client: &Client) {
         let keys = (0..1000).map(|n| format!("{{idle}}/{part}{n:03}"));
         let some = keys.fold(TransactionBuilder::new(), |some, key| some.write(key, ""));
         let some = some.build().expect("within the limits");
-        insist(|| client.commit(some.clone())).await;
+        retry_until_ok(|| client.commit(some.clone())).await;
     }
     let options = ScanOptions::default().at(ReadAt::Snapshot);
-    let mut scan = insist(|| client.scan(KeyRange::prefix("{idle}/"), options)).await;
+    let mut scan = retry_until_ok(|| client.scan(KeyRange::prefix("{idle}/"), options)).await;
     // The first page is already requested, and its retries keep the view alive.
     sleep(PATIENCE + Duration::from_secs(62)).await;
     // At most two pages were fetched earlier.
     let mut found = 0;
     let lost = loop {
         match scan.next_page().await {
-            Ok(items) => found += items.expect("views: one stays open").len(),
+            Ok(items) => found += items.expect("views: a view leaked").len(),
             Err(error) => break error,
         }
     };
@@ -291,25 +291,25 @@ async fn expire(client: &Client) {
 async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
     match worker.client.call_cross_shard("bank", "transfer", key(from), &args).await {
-        Ok(_) => worker.note(format_args!("called {from} to {to} {cents}")),
+        Ok(_) => worker.log(format_args!("called {from} to {to} {cents}")),
         // Insufficient funds, a self-transfer, or an unknown outcome.
         Err(error) if error.kind() == ErrorKind::FunctionError || is_outage(&error) => {
-            worker.note(format_args!("called {from} to {to} {cents}: {error}"));
+            worker.log(format_args!("called {from} to {to} {cents}: {error}"));
         }
-        Err(error) => panic!("branches: a transfer cannot end so: {error}"),
+        Err(error) => panic!("branches: a transfer had an unexpected result: {error}"),
     }
 }
 
 async fn transact(worker: &Worker, from: u64, to: u64, cents: u64) {
     let done = worker.client.transact(|t| async move {
         let (has, had) = (balance(&t, from).await?, balance(&t, to).await?);
-        let Some(left) = has.checked_sub(cents) else { return Err(t.abort("too few cents")) };
+        let Some(left) = has.checked_sub(cents) else { return Err(t.abort("insufficient funds")) };
         t.put(key(from), left.to_le_bytes());
         t.put(key(to), (had + cents).to_le_bytes());
         Ok(())
     });
     match done.await {
-        Ok(_) => worker.note(format_args!("paid {from} to {to} {cents}")),
-        Err(error) => worker.note(format_args!("paid {from} to {to} {cents}: {error}")),
+        Ok(_) => worker.log(format_args!("paid {from} to {to} {cents}")),
+        Err(error) => worker.log(format_args!("paid {from} to {to} {cents}: {error}")),
     }
 }

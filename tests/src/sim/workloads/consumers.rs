@@ -8,7 +8,7 @@ use aspen_client::{
 };
 use madsim::time::{Instant, sleep, timeout};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 /// The number of changes that were counted.
 const COUNTED: &str = "counted";
@@ -32,7 +32,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                     // The next attempt may get the turn.
                     Ok(Err(_)) => {}
                     Err(_) => {
-                        let (counted, written) = insist(|| look(&client)).await;
+                        let (counted, written) = retry_until_ok(|| look(&client)).await;
                         if counted == written {
                             return;
                         }
@@ -49,7 +49,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
 fn consumer(client: &Client) -> Consumer {
     let takeover = Duration::from_secs(1);
     let options = ConsumerOptions::default().from(WatchFrom::Start).takeover_timeout(takeover);
-    client.consumer("counting", KeyRange::prefix("consume/"), options).expect("the name is one")
+    client.consumer("counting", KeyRange::prefix("consume/"), options).expect("valid name")
 }
 
 async fn write(worker: Worker) {
@@ -67,7 +67,7 @@ async fn work(worker: Worker) {
             let is_slow = rand::random_range(0..8) == 0;
             let counted = count(&worker.client, &mut consumer, is_slow);
             match timeout(Duration::from_secs(5), counted).await {
-                Ok(Ok(counted)) => worker.note(format_args!("counted {counted}")),
+                Ok(Ok(counted)) => worker.log(format_args!("counted {counted}")),
                 // The worker was canceled, or another worker took over.
                 Ok(Err(_)) | Err(_) => break,
             }
@@ -96,7 +96,7 @@ async fn count(client: &Client, consumer: &mut Consumer, is_slow: bool) -> Resul
 }
 
 fn number(text: &[u8]) -> u64 {
-    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).expect("it is a count")
+    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).expect("valid count")
 }
 
 /// Returns the counted and actual numbers of changes. Requires that there are no concurrent writes.

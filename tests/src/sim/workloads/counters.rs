@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aspen_client::{Client, ErrorKind, Val};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
 
 const CLIENTS: u8 = 3;
 /// The initial balance: more than a run can transfer.
@@ -13,7 +13,7 @@ const CENTS: u64 = 1 << 40;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.functions().upload("counter", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("counter", component.clone())).await;
     for slot in 0..CLIENTS {
         for (account, cents) in [("source", CENTS), ("sum", 0)] {
             let args = [Val::String(account_name(slot, account)), Val::U64(cents)];
@@ -52,7 +52,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             for (slot, (puts, calls)) in tallies {
-                insist(|| check_counters(&client, slot, &puts, &calls)).await;
+                retry_until_ok(|| check_counters(&client, slot, &puts, &calls)).await;
             }
         })
     };
@@ -90,13 +90,13 @@ async fn work(worker: Worker, slot: u8, puts: Tally, calls: Tally) {
                     Ok(written) => {
                         puts.acknowledged();
                         puts.check(&put_key(slot), written.version.get());
-                        worker.note(format_args!("put {slot}: {}", written.version));
+                        worker.log(format_args!("put {slot}: {}", written.version));
                     }
                     Err(error) if is_outage(&error) => {
                         puts.failed(&error);
-                        worker.note(format_args!("put: {}", error.kind()));
+                        worker.log(format_args!("put: {}", error.kind()));
                     }
-                    Err(error) => panic!("counters: a put cannot end so: {error}"),
+                    Err(error) => panic!("counters: a put had an unexpected result: {error}"),
                 }
             }
             _ => {
@@ -106,13 +106,13 @@ async fn work(worker: Worker, slot: u8, puts: Tally, calls: Tally) {
                 match worker.client.call("counter", "transfer", tag(slot), &args).await {
                     Ok(reply) => {
                         calls.acknowledged();
-                        worker.note(format_args!("call {slot} at {}", reply.revision));
+                        worker.log(format_args!("call {slot} at {}", reply.revision));
                     }
                     Err(error) if is_outage(&error) => {
                         calls.failed(&error);
-                        worker.note(format_args!("call: {}", error.kind()));
+                        worker.log(format_args!("call: {}", error.kind()));
                     }
-                    Err(error) => panic!("counters: a call cannot end so: {error}"),
+                    Err(error) => panic!("counters: a call had an unexpected result: {error}"),
                 }
             }
         }

@@ -8,7 +8,7 @@ use aspen_core::key::{Key, Value};
 use aspen_core::transaction::Transact;
 
 use crate::sim::invariants::{clocks, leases};
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
     let mut clients: Vec<_> = (0..2).map(|_| site.client(work)).collect();
@@ -19,7 +19,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             // All leases expire within seconds of entry time, which advances automatically.
-            insist(|| client.get("{lease}/any")).await;
+            retry_until_ok(|| client.get("{lease}/any")).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -43,7 +43,7 @@ async fn hold(worker: Worker) {
     while worker.continues().await {
         let kept = worker.client.leases().keep_alive(lease).await;
         let is_over = kept.as_ref().is_err_and(|error| error.refusal().is_some());
-        assert!(!is_over, "leases: {} is over, whose client kept asking for it", lease.id);
+        assert!(!is_over, "leases: {} expired although its client kept renewing it", lease.id);
     }
 }
 
@@ -69,7 +69,7 @@ async fn keep(worker: &Worker, key: &str) {
     let ttl = millis([300, 1_000, 3_000][rand::random_range(0..3)]);
     let Ok(lease) = worker.client.leases().grant(key, ttl).await else { return };
     let Some(mut due) = attach(&worker.client, key, lease).await else { return };
-    worker.note(format_args!("lease {} until {due}", lease.id));
+    worker.log(format_args!("lease {} until {due}", lease.id));
     stray(worker, key, lease).await;
     for _ in 0..rand::random_range(0..6) {
         if !worker.continues().await {
@@ -94,7 +94,7 @@ async fn attach(client: &Client, key: &str, lease: Lease) -> Option<Timestamp> {
     let committed = client.commit(Transact { then, ..Transact::default() }).await.ok()?;
     match committed.results[0] {
         OperationResult::KeptAlive { due } => Some(due),
-        _ => panic!("leases: a keep-alive was answered otherwise"),
+        _ => panic!("leases: a keep-alive had an unexpected result"),
     }
 }
 
@@ -115,9 +115,9 @@ async fn look(worker: &Worker, key: &str, due: Timestamp) {
     let Ok(committed) = worker.client.commit(transact).await else { return };
     let is_there = match &committed.results[0] {
         OperationResult::Got(record) => record.is_some(),
-        _ => panic!("leases: a get was answered otherwise"),
+        _ => panic!("leases: a get had an unexpected result"),
     };
-    worker.note(format_args!("at {}, due {due}: is there {is_there}", committed.time));
+    worker.log(format_args!("at {}, due {due}: exists {is_there}", committed.time));
     leases::check(key, is_there, committed.time, due, worker.is_steady);
     clocks::check(committed.time, worker.ahead_ms_max);
 }

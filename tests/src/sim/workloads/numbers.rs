@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use aspen_client::{Client, Error, Key, KeyRange, ScanOptions};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 const PREFIX: &str = "number/";
 const HIGHEST: u64 = u64::MAX;
@@ -14,11 +14,11 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             let range = || KeyRange::prefix(PREFIX);
-            let drawn = insist(|| client.scan_all(range(), ScanOptions::default())).await;
+            let drawn = retry_until_ok(|| client.scan_all(range(), ScanOptions::default())).await;
             let numbers: BTreeSet<u64> = drawn.iter().map(|item| number(&item.key)).collect();
-            assert_eq!(numbers.len(), drawn.len(), "numbers: one was drawn twice");
+            assert_eq!(numbers.len(), drawn.len(), "numbers: duplicate number");
             let lowest = numbers.first().map_or(0, |lowest| HIGHEST - lowest + 1);
-            assert_eq!(numbers.len() as u64, lowest, "numbers: one was left out");
+            assert_eq!(numbers.len() as u64, lowest, "numbers: skipped number");
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -27,15 +27,15 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
 /// Parses the number in a key. The suffix is random, so the keys span all shards.
 fn number(key: &Key) -> u64 {
     let text = key.to_string();
-    let digits = text.split('/').nth(1).expect("the number stands between slashes");
+    let digits = text.split('/').nth(1).expect("the number is between slashes");
     u64::from_str_radix(digits, 16).expect("the number has hexadecimal digits")
 }
 
 async fn work(worker: Worker) {
     while worker.continues().await {
         match draw(&worker.client).await {
-            Ok(drawn) => worker.note(format_args!("draws {}", HIGHEST - drawn)),
-            Err(error) => worker.note(format_args!("draws no number: {error}")),
+            Ok(drawn) => worker.log(format_args!("draws {}", HIGHEST - drawn)),
+            Err(error) => worker.log(format_args!("draws no number: {error}")),
         }
     }
 }

@@ -14,13 +14,13 @@ use aspen_client::{
 };
 use madsim::time::timeout;
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 type State = BTreeMap<Key, Value>;
 
 /// Everything that the clients observed.
 #[derive(Default)]
-struct Notes {
+struct Observations {
     /// The values that were acknowledged, with their commit times.
     commits: Vec<(Value, Timestamp)>,
     /// A value that a client had written or seen, and the time of the client's next commit.
@@ -30,16 +30,16 @@ struct Notes {
 }
 
 #[derive(Clone, Default)]
-struct SharedNotes(Arc<Mutex<Notes>>);
+struct SharedObservations(Arc<Mutex<Observations>>);
 
-impl SharedNotes {
-    fn lock(&self) -> MutexGuard<'_, Notes> {
+impl SharedObservations {
+    fn lock(&self) -> MutexGuard<'_, Observations> {
         self.0.lock().expect("no client panicked")
     }
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
-    let notes = SharedNotes::default();
+    let notes = SharedObservations::default();
     let start = |number| {
         let notes = notes.clone();
         site.client(move |worker| async move {
@@ -53,9 +53,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..5).map(start).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            let sets = insist(|| everything(&client)).await;
+            let sets = retry_until_ok(|| everything(&client)).await;
             for set in sets.iter().step_by(50) {
-                insist(|| scan(&client, set.time, &notes)).await;
+                retry_until_ok(|| scan(&client, set.time, &notes)).await;
             }
             notes.lock().check(&sets);
         })
@@ -71,7 +71,7 @@ fn any_key() -> Key {
     Key::new(format!("moment/{}", rand::random_range(0..8))).expect("the key is short")
 }
 
-async fn write(worker: Worker, notes: SharedNotes) {
+async fn write(worker: Worker, notes: SharedObservations) {
     let mut seen = vec![];
     while worker.continues().await {
         let value = Value::new(rand::random::<u64>().to_string()).expect("the value is short");
@@ -99,7 +99,7 @@ async fn write(worker: Worker, notes: SharedNotes) {
     }
 }
 
-async fn read(worker: Worker, notes: SharedNotes) {
+async fn read(worker: Worker, notes: SharedObservations) {
     while worker.continues().await {
         let Some(latest) = notes.lock().commits.last().map(|(_, time)| *time) else { continue };
         let time = match rand::random_range(0..4) {
@@ -112,7 +112,7 @@ async fn read(worker: Worker, notes: SharedNotes) {
     }
 }
 
-async fn scan(client: &Client, time: Timestamp, notes: &SharedNotes) -> Result<(), Error> {
+async fn scan(client: &Client, time: Timestamp, notes: &SharedObservations) -> Result<(), Error> {
     let options = ScanOptions::default().at(ReadAt::Time(time));
     let items = client.scan_all(range(), options).await?;
     let state = items.into_iter().map(|item| (item.key, item.record.value)).collect();
@@ -120,7 +120,7 @@ async fn scan(client: &Client, time: Timestamp, notes: &SharedNotes) -> Result<(
     Ok(())
 }
 
-async fn follow(worker: Worker, notes: SharedNotes) {
+async fn follow(worker: Worker, notes: SharedObservations) {
     let (mut sets, mut from) = (vec![], WatchFrom::Start);
     while worker.continues().await {
         let Ok(mut watch) = open(&worker.client, from.clone()).await else { continue };
@@ -170,22 +170,22 @@ fn state_at(sets: &[ChangeSet], moment: Timestamp) -> State {
     earlier.map(|(_, key, value)| (key.clone(), value.clone())).collect()
 }
 
-impl Notes {
+impl Observations {
     fn check(&self, sets: &[ChangeSet]) {
         let (mut of_value, mut of_key) = (BTreeMap::new(), BTreeMap::new());
         for (time, key, value) in writes(sets) {
             let first = *of_value.entry(value.as_bytes()).or_insert(time);
-            assert_eq!(first, time, "point in time: a transaction has two times");
+            assert_eq!(first, time, "point in time: a transaction has two timestamps");
             assert!(
                 of_key.insert(key, time) <= Some(time),
-                "point in time: the times of {key} fall"
+                "point in time: timestamps of {key} decrease"
             );
         }
         for (value, time) in &self.commits {
             assert_eq!(
                 of_value.get(value.as_bytes()),
                 Some(time),
-                "point in time: a commit is not as it was acknowledged"
+                "point in time: a commit differs from its acknowledgment"
             );
         }
         for (seen, time) in &self.causes {

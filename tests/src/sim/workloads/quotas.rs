@@ -4,14 +4,14 @@
 
 use aspen_client::{Amount, Client, KeyRange, QuotaLimit, ScanOptions};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 const KEYS: u64 = 48;
 const LIMIT: QuotaLimit = QuotaLimit { keys: Some(12), bytes: Some(400) };
 
 pub async fn prepare(client: &Client) {
-    let prefix = "quota/*".parse().expect("it is a pattern");
-    insist(|| client.admin().set_quota(&prefix, Some(LIMIT))).await;
+    let prefix = "quota/*".parse().expect("valid pattern");
+    retry_until_ok(|| client.admin().set_quota(&prefix, Some(LIMIT))).await;
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -20,11 +20,11 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
         Box::pin(async move {
             let stored = async || {
                 let scan = || client.scan_all(KeyRange::prefix("quota/"), ScanOptions::default());
-                insist(scan).await
+                retry_until_ok(scan).await
             };
             // A write with an unknown outcome may still be applied.
             loop {
-                let (items, quotas) = (stored().await, insist(|| client.admin().quotas()).await);
+                let (items, quotas) = (stored().await, retry_until_ok(|| client.admin().quotas()).await);
                 if items == stored().await {
                     let each = items
                         .iter()
@@ -32,7 +32,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                     let sum = each.fold(Amount::default(), Amount::plus);
                     return assert_eq!(
                         quotas[0].used, sum,
-                        "quotas: the count is not that of the keys"
+                        "quotas: recorded usage does not match the keys"
                     );
                 }
             }
@@ -52,7 +52,7 @@ async fn work(worker: Worker) {
             _ => txn.delete(key()).delete(key()).delete(key()),
         };
         if let Err(error) = txn.commit().await {
-            worker.note(format_args!("writes nothing: {error}"));
+            worker.log(format_args!("writes nothing: {error}"));
         } else if let Ok(quotas) = worker.client.admin().quotas().await {
             assert!(quotas[0].fullest_percent <= 100, "quotas: a shard holds more than its share");
         }

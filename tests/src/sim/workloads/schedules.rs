@@ -6,7 +6,7 @@ use aspen_client::{CallEndKind, Client, Error, ErrorKind, FirstRun, ScheduledCal
 use madsim::time::{Instant, sleep};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
 
 const TAG: &str = "{schedule}";
 /// The initial balance: more than a run can transfer.
@@ -16,18 +16,18 @@ const RUN_WAIT: Duration = Duration::from_secs(60);
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.functions().upload("scheduled", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("scheduled", component.clone())).await;
     for (name, cents) in [("source", CENTS), ("again", 0), ("once", 0)] {
         let args = [Val::String(account(name)), Val::U64(cents)];
         // An earlier attempt whose response was lost may have opened it already.
-        insist(async || match client.call("scheduled", "open", TAG, &args).await {
+        retry_until_ok(async || match client.call("scheduled", "open", TAG, &args).await {
             Err(error) if error.kind() == ErrorKind::FunctionError => Ok(()),
             other => other.map(|_| ()),
         })
         .await;
     }
     let every = Some(Duration::from_secs(1));
-    insist(async || {
+    retry_until_ok(async || {
         match client
             .functions()
             .schedule("again", transfer("again"), FirstRun::After(0), every)
@@ -67,15 +67,15 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = vec![work(once.clone()), work(once.clone())];
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            insist(|| look(&client)).await;
-            insist(|| client.functions().unschedule("again", TAG)).await;
+            retry_until_ok(|| look(&client)).await;
+            retry_until_ok(|| client.functions().unschedule("again", TAG)).await;
             // All one-time schedules run within seconds of entry time.
             let begun = Instant::now();
-            while !insist(|| client.functions().schedules()).await.is_empty() {
-                assert!(begun.elapsed() < RUN_WAIT, "schedules: one that is due does not run");
+            while !retry_until_ok(|| client.functions().schedules()).await.is_empty() {
+                assert!(begun.elapsed() < RUN_WAIT, "schedules: a due schedule did not run");
                 sleep(Duration::from_millis(200)).await;
             }
-            once.check("scheduled calls", insist(|| cents(&client, "once")).await);
+            once.check("scheduled calls", retry_until_ok(|| cents(&client, "once")).await);
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -96,7 +96,7 @@ async fn look(client: &Client) -> Result<(), Error> {
 async fn runs(client: &Client) -> Result<u64, Error> {
     let all = client.functions().schedules().await?;
     let again = all.iter().find(|(name, _)| name.as_str() == "again");
-    let (_, again) = again.expect("schedules: one that repeats is gone");
+    let (_, again) = again.expect("schedules: a recurring schedule disappeared");
     if let Some(last) = &again.last {
         assert_eq!(last.ended, Ok(CallEndKind::Returned), "schedules: a run failed");
         assert!(last.time < again.due, "schedules: the next run is not after the last one");
@@ -120,10 +120,10 @@ async fn work(worker: Worker, once: Tally) {
         match worker.client.functions().schedule(&name, transfer("once"), first, None).await {
             Ok(due) => {
                 once.acknowledged();
-                worker.note(format_args!("{name} is due at {due}"));
+                worker.log(format_args!("{name} is due at {due}"));
             }
-            Err(error) if is_outage(&error) => worker.note(format_args!("{name}: unknown")),
-            Err(error) => panic!("schedules: one cannot end so: {error}"),
+            Err(error) if is_outage(&error) => worker.log(format_args!("{name}: unknown")),
+            Err(error) => panic!("schedules: a request had an unexpected result: {error}"),
         }
     }
 }

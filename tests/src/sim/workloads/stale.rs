@@ -10,7 +10,7 @@ use aspen_client::{Client, ReadAt};
 use madsim::time::Instant;
 
 use crate::sim::invariants::staleness::Acknowledgements;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 const KEY: &str = "{stale}/key";
 
@@ -27,7 +27,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     }
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            insist(|| client.get("{stale}/any")).await;
+            retry_until_ok(|| client.get("{stale}/any")).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -58,6 +58,6 @@ async fn look(worker: &Worker, writes: &Writes) {
         let text = String::from_utf8_lossy(record.value.as_bytes()).into_owned();
         text.parse().expect("a number was written")
     });
-    worker.note(format_args!("stale {bound:?}: {found}"));
+    worker.log(format_args!("stale {bound:?}: {found}"));
     writes.lock().unwrap_or_else(PoisonError::into_inner).check(begun, bound, found);
 }

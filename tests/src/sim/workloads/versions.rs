@@ -14,7 +14,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use futures::future::join_all;
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
 
 const NAME: &str = "acting";
 /// An account whose balance is the marker, and an empty account.
@@ -43,10 +43,10 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     for (name, component) in
         [("spare-bank", "bank"), ("spare-purchases", "purchases"), (NAME, "bank")]
     {
-        insist(|| client.functions().upload(name, site.components[component].clone())).await;
+        retry_until_ok(|| client.functions().upload(name, site.components[component].clone())).await;
     }
     for account in [MARK, OTHER] {
-        insist(|| client.put(account_key(account), NONE.to_le_bytes())).await;
+        retry_until_ok(|| client.put(account_key(account), NONE.to_le_bytes())).await;
     }
 }
 
@@ -56,7 +56,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let changes = site.client(move |worker| async move {
         // A change with an unknown outcome may still be applied, so later calls prove nothing.
         if let Err(error) = change(&worker, bank, purchases).await {
-            worker.note(format_args!("change: {error}"));
+            worker.log(format_args!("change: {error}"));
         }
     });
     let shards = site.plan.shards;
@@ -64,9 +64,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = vec![changes, calls(), calls()];
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            insist(|| client.functions().set_alias(NAME, bank)).await;
+            retry_until_ok(|| client.functions().set_alias(NAME, bank)).await;
             let args = [Val::String(MARK.into())];
-            insist(|| client.call_cross_shard(NAME, "balance", key(shards), &args)).await;
+            retry_until_ok(|| client.call_cross_shard(NAME, "balance", key(shards), &args)).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -84,7 +84,7 @@ async fn change(
             mark(NONE).await?;
             client.functions().set_alias(NAME, component).await?;
             mark(says).await?;
-            worker.note(format_args!("marked {says}"));
+            worker.log(format_args!("marked {says}"));
         }
     }
     Ok(())
@@ -118,10 +118,10 @@ async fn call(worker: &Worker, key: &str) {
         // The purchases component has no such functions.
         Err(error) if matches!(error.refusal(), Some(Refusal::FunctionUnknown)) => return,
         Err(error) if is_outage(&error) => {
-            return worker.note(format_args!("call: {error}"));
+            return worker.log(format_args!("call: {error}"));
         }
-        Err(error) => panic!("versions: a call cannot end so: {error}"),
+        Err(error) => panic!("versions: a call had an unexpected result: {error}"),
     };
-    worker.note(format_args!("found {found}"));
-    assert_ne!(found, PURCHASES, "versions: a call ran what its name did not mean any more");
+    worker.log(format_args!("found {found}"));
+    assert_ne!(found, PURCHASES, "versions: a call ran a component that its alias no longer pointed to");
 }

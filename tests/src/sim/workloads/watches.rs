@@ -14,7 +14,7 @@ use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Record;
 use madsim::time::{Instant, timeout};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 /// The watchers' copies, each with its resume position.
 type Copies = Arc<Mutex<Vec<(WatchCopy, WatchFrom)>>>;
@@ -91,7 +91,7 @@ async fn watch(worker: Worker, copies: Copies) {
                 break;
             }
         }
-        let token = watch.token().to_string().parse().expect("a token survives its text");
+        let token = watch.token().to_string().parse().expect("a token round-trips through text");
         from = WatchFrom::Token(token);
         if rand::random_range(0..4) == 0
             && let Ok((records, token)) = read(&worker.client).await
@@ -99,7 +99,7 @@ async fn watch(worker: Worker, copies: Copies) {
             (copy.records, from) = (records, WatchFrom::Token(token));
         }
     }
-    worker.note(format_args!("watched {} keys", copy.records.len()));
+    worker.log(format_args!("watched {} keys", copy.records.len()));
     copies.lock().expect("no client panicked").push((copy, from));
 }
 
@@ -111,7 +111,7 @@ async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), Er
     while let Some(items) = scan.next_page().await? {
         records.extend(items.into_iter().map(|item| (item.key, item.record)));
     }
-    let token = scan.watch_token().expect("the scan came to its end");
+    let token = scan.watch_token().expect("the scan is complete");
     Ok((records, token))
 }
 
@@ -132,7 +132,7 @@ impl WatchCopy {
             let had = self.records.get(key).cloned();
             assert_eq!(
                 reported, had,
-                "watches: {key} at {shard} {revision}: what was before differs"
+                "watches: {key} at {shard} {revision}: previous record differs"
             );
             let Some(after) = &change.after else {
                 self.records.remove(key);
@@ -140,14 +140,14 @@ impl WatchCopy {
             };
             let mut after = after.clone();
             after.value = after.value.or(had.map(|record| record.value));
-            let record = after.record().expect("a value that stays was there");
+            let record = after.record().expect("an unchanged value already exists");
             self.records.insert(key.clone(), record);
         }
     }
 
     /// Drains the remaining changes and compares the copy with the stored keys.
     async fn complete(mut self, client: &Client, from: WatchFrom) {
-        let mut watch = insist(|| client.watch(range(), options(from.clone()))).await;
+        let mut watch = retry_until_ok(|| client.watch(range(), options(from.clone()))).await;
         let end = Instant::now() + PATIENCE;
         loop {
             while let Ok(next) = timeout(SILENCE, watch.recv()).await {
@@ -156,7 +156,7 @@ impl WatchCopy {
                     Err(error) => check_error(&error),
                 }
             }
-            let (present, _) = insist(|| read(client)).await;
+            let (present, _) = retry_until_ok(|| read(client)).await;
             if self.records == present {
                 return;
             }
