@@ -55,12 +55,22 @@ struct Inner {
 
 impl Client {
     /// Connects with a ticket string, as written by `aspen dev` and `aspen node`.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the ticket is invalid, `Unavailable` if no node responds,
+    /// `PermissionDenied` if the nodes reject its key, and `FailedPrecondition` if they belong to
+    /// another cluster.
     pub async fn connect(ticket: &str) -> Result<Client, Error> {
         let ticket: Ticket = ticket.trim().parse()?;
         Self::connect_with(&ticket, Options::default()).await
     }
 
     /// Connects with a ticket and custom timeouts.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the ticket is invalid, `Unavailable` if no node responds,
+    /// `PermissionDenied` if the nodes reject its key, and `FailedPrecondition` if they belong to
+    /// another cluster.
     pub async fn connect_with(ticket: &Ticket, options: Options) -> Result<Client, Error> {
         let secret = ticket.secret().cloned();
         let secret = secret.ok_or_else(|| Error::invalid("ticket has no secret key"))?;
@@ -90,6 +100,9 @@ impl Client {
 
     /// Connects over a custom transport, for an embedded node or a simulation. `nodes` must not be
     /// empty.
+    ///
+    /// # Errors
+    /// `Unavailable` if no node responds.
     pub async fn with_transport(
         transport: Arc<dyn Transport>,
         nodes: Vec<PeerAddr>,

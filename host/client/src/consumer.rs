@@ -150,6 +150,9 @@ impl Client {
     /// }
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the name is invalid.
     pub fn consumer(
         &self,
         name: &str,
@@ -169,6 +172,10 @@ impl Consumer {
     ///
     /// Can be retried after an error. If this worker loses ownership before committing, the change
     /// set is redelivered to the new owner.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the consumer is paused, was taken over or has a different range.
+    /// `Compacted` if the requested history is no longer retained.
     pub async fn recv(&mut self) -> Result<ChangeSet, Error> {
         loop {
             let ownership = match &mut self.ownership {
@@ -214,6 +221,11 @@ impl Consumer {
     ///
     /// If the effects conflict, nothing is committed. Either commit different effects, or call
     /// [`Self::recv`] to have the change sets redelivered.
+    ///
+    /// # Errors
+    /// `Conflict` if the effects conflict, and `FailedPrecondition` if another worker has taken
+    /// over. After `OutcomeUnknown`, [`Self::recv`] redelivers the changes only if the commit was
+    /// not applied.
     pub async fn commit(&mut self, effects: ClientTransaction) -> Result<Commit, Error> {
         // Take the ownership out, because the cursor's state is unknown after an error.
         let mut ownership = self.ownership.take().ok_or_else(taken_over)?;

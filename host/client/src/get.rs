@@ -15,11 +15,17 @@ use crate::reads::Records;
 
 impl Client {
     /// Returns a key's value, version and revisions, or `None` if it does not exist. Linearizable.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the key is empty or too long.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Record>, Error> {
         self.get_at(key, ReadAt::Latest).await
     }
 
     /// Like [`Self::get`], for a stale or historical read.
+    ///
+    /// # Errors
+    /// `Compacted` if the requested history is no longer retained.
     pub async fn get_at(&self, key: impl AsRef<[u8]>, at: ReadAt) -> Result<Option<Record>, Error> {
         self.get_many([key], at).await?.records.pop().ok_or_else(Error::protocol)
     }
@@ -37,6 +43,10 @@ impl Client {
     /// println!("{:?} at {}", both.records, both.revision);
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if there are no keys, or if a stale or revision read spans shards.
+    /// `Compacted` if the requested history is no longer retained.
     pub async fn get_many(
         &self,
         keys: impl IntoIterator<Item: AsRef<[u8]>>,

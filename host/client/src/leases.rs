@@ -47,6 +47,9 @@ impl Leases<'_> {
     /// client.leases().keep_alive(lease).await?; // Renew within 10 s, or the key is deleted.
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the TTL is out of range.
     pub async fn grant(self, near: impl AsRef<[u8]>, ttl: Duration) -> Result<Lease, Error> {
         let shard = self.client.router().shard(to_key(near)?.as_bytes());
         let grant = Operation::GrantNamed { ttl_ms: millis(ttl) };
@@ -57,6 +60,9 @@ impl Leases<'_> {
     }
 
     /// Renews a lease for its full TTL. Returns the entry time at which it will expire.
+    ///
+    /// # Errors
+    /// `NotFound` if the lease has expired or was revoked.
     pub async fn keep_alive(self, lease: Lease) -> Result<Timestamp, Error> {
         match self.lease_operation(lease.shard, Operation::KeepAlive(lease.id)).await? {
             OperationResult::KeptAlive { due } => Ok(due),
@@ -65,6 +71,9 @@ impl Leases<'_> {
     }
 
     /// Revokes a lease and deletes its keys. Returns the number of keys deleted.
+    ///
+    /// # Errors
+    /// `NotFound` if the lease has expired or was revoked.
     pub async fn revoke(self, lease: Lease) -> Result<u64, Error> {
         match self.lease_operation(lease.shard, Operation::Revoke(lease.id)).await? {
             OperationResult::Revoked { keys } => Ok(keys),

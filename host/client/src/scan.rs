@@ -51,8 +51,8 @@ use crate::scan::view::OpenView;
 pub struct ScanPage {
     /// The entries, in the requested order.
     pub items: Vec<Item>,
-    /// The read revision, if the range is on one shard. Pass it to `expect_unchanged`
-    /// for the range up to the end of the page.
+    /// The read revision, if the range is on one shard. Pass it to `expect_unchanged` for the range
+    /// up to the end of the page.
     pub revision: Option<Revision>,
     /// A token that resumes after the last entry; `None` at the end of the range.
     pub next: Option<ScanToken>,
@@ -93,6 +93,10 @@ impl Client {
     /// }
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a revision is given for a range that spans shards. `Compacted` if the
+    /// requested history is no longer retained.
     pub async fn scan(
         &self,
         range: impl Into<KeyRange>,
@@ -103,6 +107,9 @@ impl Client {
 
     /// Like [`Self::scan`], but resumes from a token, which supplies the range and
     /// direction. Tokens do not hold a view, so a resumed snapshot scan uses a new snapshot.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the token belongs to another cluster.
     pub async fn resume_scan(
         &self,
         token: &ScanToken,
@@ -114,6 +121,10 @@ impl Client {
 
     /// Collects up to `options.limit` entries of a range, in order. Use [`Self::scan`] for
     /// ranges that do not fit in memory.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a revision is given for a range that spans shards. `Compacted` if the
+    /// requested history is no longer retained.
     pub async fn scan_all(
         &self,
         range: impl Into<KeyRange>,
@@ -129,6 +140,10 @@ impl Client {
 
     /// Returns up to `options.limit` entries of a range (at most one page), and a
     /// continuation token that any process can use later.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a revision is given for a range that spans shards. `Compacted` if the
+    /// requested history is no longer retained.
     pub async fn scan_page(
         &self,
         range: impl Into<KeyRange>,
@@ -138,6 +153,9 @@ impl Client {
     }
 
     /// Resumes a scan. The token supplies the range and direction; `options` supplies the rest.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the token belongs to another cluster.
     pub async fn resume_scan_page(
         &self,
         token: &ScanToken,
@@ -225,6 +243,10 @@ impl Scan {
 
     /// Returns up to [`SCAN_ENTRIES_MAX`] more entries, or `None` at the end of the range or the
     /// limit. Can be retried after an error without losing its position, unless the view was lost.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the snapshot expired because its node stopped or the scan was idle
+    /// for a minute. Restart the scan, or resume from its token.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, Error> {
         poll_fn(|context| self.poll_heads(context)).await?;
         let (mut items, mut bytes) = (vec![], 0);

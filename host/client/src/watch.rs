@@ -9,8 +9,8 @@
 //! Guarantees that each shard's changes arrive in order, without gaps or duplicates, across node
 //! failures, moves and leader changes. Changes in one revision arrive together. There is no
 //! ordering between shards: a cross-shard transaction yields one change set per shard, each with
-//! the same transaction id. Use [`OrderedWatch`] for a global order. Watches are pull-based, which provides
-//! backpressure: a slow application uses no extra cluster memory.
+//! the same transaction id. Use [`OrderedWatch`] for a global order. Watches are pull-based, which
+//! provides backpressure: a slow application uses no extra cluster memory.
 
 mod watermark;
 mod source;
@@ -130,6 +130,10 @@ impl Client {
     /// }
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the start position is invalid for the range. `Compacted` if the
+    /// requested history is no longer retained.
     pub async fn watch(
         &self,
         range: impl Into<KeyRange>,
@@ -149,6 +153,9 @@ impl Client {
 
     /// Returns a snapshot of a range, and a watch for all later changes. For ranges that do not fit
     /// in memory, or to set watch options, see [`crate::Scan::watch_token`].
+    ///
+    /// # Errors
+    /// `Compacted` if the change log is disabled.
     pub async fn scan_and_watch(
         &self,
         range: impl Into<KeyRange>,
@@ -198,6 +205,10 @@ impl Watch {
     /// Waits for the next change set, filtered to the range.
     ///
     /// Cancel safe, and can be retried after an error without losing its position.
+    ///
+    /// # Errors
+    /// `Compacted` if the watch has fallen behind the retention period; start over with
+    /// [`Client::scan_and_watch`].
     pub async fn recv(&mut self) -> Result<ChangeSet, Error> {
         loop {
             if let Some(set) = poll_fn(|context| self.poll_step(context)).await? {
@@ -206,8 +217,12 @@ impl Watch {
         }
     }
 
-    /// Returns the next change set, or `None` once all changes up to `watermark` have been delivered.
-    /// Some later changes may also have been delivered.
+    /// Returns the next change set, or `None` once all changes up to `watermark` have been
+    /// delivered. Some later changes may also have been delivered.
+    ///
+    /// # Errors
+    /// `Compacted` if the watch has fallen behind the retention period; start over with
+    /// [`Client::scan_and_watch`].
     pub async fn recv_until(&mut self, watermark: &Watermark) -> Result<Option<ChangeSet>, Error> {
         while !self
             .sources

@@ -45,6 +45,10 @@ pub struct Commit {
 
 impl Client {
     /// Writes one key.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the key or value exceeds its limit. `OutcomeUnknown` if the write may
+    /// have been applied.
     pub async fn put(
         &self,
         key: impl AsRef<[u8]>,
@@ -55,11 +59,17 @@ impl Client {
     }
 
     /// Removes one key; it need not exist.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if the write may have been applied.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<WriteReply, Error> {
         self.write_one(WriteOp::Delete { key: to_key(key)? }).await
     }
 
     /// Writes one key with a TTL or a lease.
+    ///
+    /// # Errors
+    /// `NotFound` if the lease has expired. Otherwise the same as [`Self::put`].
     pub async fn put_expiring(
         &self,
         key: impl AsRef<[u8]>,
@@ -85,6 +95,10 @@ impl Client {
     ///
     /// A write that spans shards commits atomically, which takes two rounds of log replication
     /// instead of one.
+    ///
+    /// # Errors
+    /// `Conflict` if an expectation fails; see [`Error::conflicts`]. `OutcomeUnknown` if the write
+    /// may have been applied.
     pub async fn commit(&self, command: impl Into<Transact>) -> Result<Commit, Error> {
         let transact: Transact = command.into();
         let home = self.home(&transact)?;

@@ -73,7 +73,8 @@ fn check_named(reason: &str, equal: LogIndex) {
     let exact = reason.strip_prefix("diverged at entry ");
     let named = exact.or_else(|| reason.strip_prefix("diverged at or before entry "));
     let at = named.and_then(|rest| rest.split(':').next()?.parse::<u64>().ok());
-    let at = at.unwrap_or_else(|| panic!("divergence: the error does not identify an entry: {reason}"));
+    let at =
+        at.unwrap_or_else(|| panic!("divergence: the error does not identify an entry: {reason}"));
     assert!(equal.get() < at, "divergence: seen equal at {equal}: {reason}");
 }
 

@@ -100,11 +100,14 @@ async fn enroll(
     budget: Option<u32>,
 ) {
     let key = Caller::new(*client_key(number).as_bytes());
-    let permissions =
-        permissions.iter().map(|it| it.parse().expect("valid permission")).collect();
+    let permissions = permissions.iter().map(|it| it.parse().expect("valid permission")).collect();
     change(admin, AccessChange::SetRole { role: name(principal), permissions }).await;
-    let initial_admin =
-        retry_until_ok(|| admin.admin().access()).await.1.find(key).expect("the node is an initial member").clone();
+    let initial_admin = retry_until_ok(|| admin.admin().access())
+        .await
+        .1
+        .find(key)
+        .expect("the node is an initial member")
+        .clone();
     change(admin, AccessChange::RemovePrincipal { principal: initial_admin }).await;
     let (principal, roles, key) = (name(principal), vec![name(principal)], Some(key));
     let budget = Some(budget);
@@ -114,8 +117,7 @@ async fn enroll(
 
 async fn change(admin: &Client, change: AccessChange) {
     let none = |_: &Error| false;
-    until_done("an access list change", || admin.admin().change_access(change.clone()), none)
-        .await;
+    until_done("an access list change", || admin.admin().change_access(change.clone()), none).await;
 }
 
 /// Returns a client on a machine of its own, and its socket.
@@ -126,7 +128,10 @@ async fn connect(site: &Site<'_>, number: u8) -> (Client, Arc<SimTransport>) {
     let bound = SimTransport::bind(address, site.cluster.network.clone(), site.trace.clone());
     let transport = machine.build().spawn(bound).await.expect("it ends").expect("the port is free");
     let nodes: Vec<_> = (1..=site.cluster.initial_members).map(node_address).collect();
-    (retry_until_ok(|| Client::with_transport(transport.clone(), nodes.clone(), OPTIONS)).await, transport)
+    (
+        retry_until_ok(|| Client::with_transport(transport.clone(), nodes.clone(), OPTIONS)).await,
+        transport,
+    )
 }
 
 /// Restarts a node during half of the attacks.
@@ -144,8 +149,10 @@ async fn sometimes_crash(site: &Site<'_>) {
 async fn remove_and_release(admin: &Client, hostile: &Client) {
     let call = ScheduledCall::new("vault", "touch", "{h}", &[]).expect("the call is short");
     let every = Some(Duration::from_secs(1));
-    retry_until_ok(|| hostile.functions().schedule("h-last", call.clone(), FirstRun::After(0), every))
-        .await;
+    retry_until_ok(|| {
+        hostile.functions().schedule("h-last", call.clone(), FirstRun::After(0), every)
+    })
+    .await;
     change(admin, AccessChange::RemovePrincipal { principal: name("hostile") }).await;
     let owner = Owner::of(&name("hostile"));
     let runs = async || {
@@ -193,7 +200,8 @@ impl Victim {
         let grant = || retry_until_ok(|| client.leases().grant("{v}", Duration::from_secs(45)));
         let leases = [grant().await, grant().await];
         retry_until_ok(|| client.put("{v}plain", SECRET)).await;
-        retry_until_ok(|| client.put_expiring(format!("{{v}}{SECRET}"), SECRET, leases[0].into())).await;
+        retry_until_ok(|| client.put_expiring(format!("{{v}}{SECRET}"), SECRET, leases[0].into()))
+            .await;
         for account in ["{v}a", "{v}b"] {
             let args = [Val::String(account.into()), Val::U64(100)];
             retry_until_ok(async || match client.call("vault", "open", "{v}", &args).await {
@@ -207,7 +215,9 @@ impl Victim {
 
     async fn items(client: &Client) -> Vec<Item> {
         let scan = |prefix| {
-            retry_until_ok(move || client.scan_all(KeyRange::prefix(prefix), ScanOptions::default()))
+            retry_until_ok(move || {
+                client.scan_all(KeyRange::prefix(prefix), ScanOptions::default())
+            })
         };
         [scan("{v}").await, scan("account/{v}").await].concat()
     }
@@ -215,7 +225,8 @@ impl Victim {
     async fn check(self) {
         assert_eq!(Self::items(&self.client).await, self.items, "isolation: keys have changed");
         for (lease, keys) in self.leases.into_iter().zip([1, 0]) {
-            let found = retry_until_ok(|| self.client.leases().get(lease)).await.map(|it| it.keys.len());
+            let found =
+                retry_until_ok(|| self.client.leases().get(lease)).await.map(|it| it.keys.len());
             assert_eq!(found, Some(keys), "isolation: lease {} has changed", lease.id);
             // If this fails, the lease simply expires.
             let _ = self.client.leases().revoke(lease).await;

@@ -101,12 +101,8 @@ pub async fn remove_while_partitioned(cluster: &SimCluster, client: &Client, tra
 
 async fn change(client: &Client, change: AccessChange) {
     let none = |_: &Error| false;
-    until_done(
-        "an access list change",
-        || client.admin().change_access(change.clone()),
-        none,
-    )
-    .await;
+    until_done("an access list change", || client.admin().change_access(change.clone()), none)
+        .await;
 }
 
 fn cut_off(cluster: &SimCluster, number: u8, is_cut: bool) {

@@ -63,7 +63,9 @@ async fn refused(client: &Client) {
         // A node is still starting.
         Err(error)
             if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown) => {}
-        other => panic!("upgrade: nodes that do not support a profile were switched to it: {other:?}"),
+        other => {
+            panic!("upgrade: nodes that do not support a profile were switched to it: {other:?}")
+        }
     }
     let Ok(mut profiles) = client.admin().profiles().await else { return };
     let Some(present) = profiles.present.pop() else { return };

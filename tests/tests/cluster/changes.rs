@@ -243,7 +243,7 @@ async fn cluster_historical_read_at_an_invalid_point_is_refused() {
         let options = ScanOptions::default().at(at);
         client.scan_all(KeyRange::prefix("k"), options).await.unwrap_err().to_string()
     };
-    assert!(scan(ReadAt::Revision(Revision::new(1))).await.contains("give a time"));
+    assert!(scan(ReadAt::Revision(Revision::new(1))).await.contains("specify a timestamp"));
     let tomorrow = Timestamp::new(u64::MAX / 2);
     assert_eq!(scan(ReadAt::Time(tomorrow)).await, "the timestamp is in the future");
     let shard = aspen_core::placement::ShardRouter::new(4).unwrap().shard(b"k0");

@@ -72,7 +72,7 @@ async fn cluster_transaction_conflicts_name_the_present() {
     let conflicts = client.commit(take(1)).await.unwrap_err().conflicts().to_vec();
     assert_eq!(conflicts[0].actual.version, Version::new(2));
     let empty = client.commit(Transact::default()).await.unwrap_err();
-    assert_eq!(empty.to_string(), "the request is empty");
+    assert_eq!(empty.to_string(), "transaction is empty");
     client.close().await;
     cluster.stop().await;
 }

@@ -318,7 +318,7 @@ async fn cluster_scan_continues_by_token() {
     let inverted = inverted.await.unwrap();
     assert!(inverted.value.is_some(), "a range without keys reads nothing");
     let none = client.get_many(Vec::<&str>::new(), ReadAt::Latest).await.unwrap_err();
-    assert_eq!(none.to_string(), "the request is empty");
+    assert_eq!(none.to_string(), "key list is empty");
     let future = Expectation::ModRevision(Revision::new(99));
     let future = client.transaction().expect("k0000", future);
     let future = future.delete("k0000").commit().await.unwrap_err();

@@ -140,7 +140,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     node.fails(&format!("{alias} --signature {bank}"), 1, "no file of `aspen function sign`");
     node.fails(
         &format!("function sign {who} --name a --key-file {good} --output {good}"),
-        9,
+        1,
         "is not a signature",
     );
     sign(&who, "shop", &good);

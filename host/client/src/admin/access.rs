@@ -61,6 +61,9 @@ impl Admin<'_> {
     /// Releases a principal's sessions, read views, schedules and unfinished uploads, shard by
     /// shard. With `leases`, also revokes its leases and TTLs, which deletes their keys. Requires
     /// the `admin` permission.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
     pub async fn release(self, owner: Owner, leases: bool) -> Result<(), Error> {
         let command = Command::Release { owner, leases };
         self.client
@@ -127,6 +130,10 @@ impl Admin<'_> {
     /// Changes the access list and waits until no node uses the old list, which takes up to 11 s if
     /// a node is unresponsive. Returns the unresponsive nodes; they do not serve clients until they
     /// have the new list.
+    ///
+    /// # Errors
+    /// `NotFound` for an unknown role or principal; `FailedPrecondition` if the change is not
+    /// allowed.
     pub async fn change_access(self, change: AccessChange) -> Result<Vec<NodeId>, Error> {
         let request = Request::ChangeAccess(change);
         match self

@@ -1,7 +1,8 @@
 //! Changes to cluster membership and replica placement.
 //!
 //! Guarantees that an acknowledged change was applied atomically to the placement map. Replicas
-//! then move in the background; [`Admin::wait_for_placement`] waits for them. Requests are idempotent.
+//! then move in the background; [`Admin::wait_for_placement`] waits for them. Requests are
+//! idempotent.
 
 use std::time::Duration;
 
@@ -55,17 +56,26 @@ impl Admin<'_> {
 
     /// Moves a node's replicas to other nodes where possible, then removes it. Rejected for a
     /// healthy node while another is down, or if no node can take its replicas.
+    ///
+    /// # Errors
+    /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
     pub async fn remove_node(self, node: NodeId) -> Result<(), Error> {
         self.place(PlacementChange::RemoveNode { node, force: false }).await.map(|_| ())
     }
 
     /// Like [`Self::remove_node`], even if it reduces fault tolerance. Each shard must keep a
     /// quorum.
+    ///
+    /// # Errors
+    /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
     pub async fn force_remove_node(self, node: NodeId) -> Result<(), Error> {
         self.place(PlacementChange::RemoveNode { node, force: true }).await.map(|_| ())
     }
 
     /// Moves a replica of a shard to the node `to`; from the fullest node, if `from` is `None`.
+    ///
+    /// # Errors
+    /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
     pub async fn move_replica(
         self,
         shard: ShardId,

@@ -55,6 +55,10 @@ impl Admin<'_> {
     /// switch the remaining shards. Nodes cannot then be downgraded to a binary without the
     /// profile. The cluster also adopts the newest protocol version, which requires all nodes to
     /// respond.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if a replica does not support the profile. `OutcomeUnknown` if some
+    /// shards may have been updated; repeat the request to finish.
     pub async fn switch_profile(self, profile: ProfileId) -> Result<(), Error> {
         let switched = self.client.update_all_shards(|shard| async move {
             match self

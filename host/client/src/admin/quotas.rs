@@ -33,6 +33,9 @@ impl Admin<'_> {
     /// [`crate::Refusal::OverQuota`]. Existing keys are kept and counted in the background.
     ///
     /// A prefix without a complete tag spans all shards, which share the limit equally.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
     pub async fn set_quota(self, prefix: &Pattern, limit: Option<QuotaLimit>) -> Result<(), Error> {
         let command = Command::SetQuota { prefix: prefix.to_prefix(), limit };
         for (done, shard) in self.client.shards_of(&prefix.prefix_range()).into_iter().enumerate() {

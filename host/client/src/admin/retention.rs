@@ -11,6 +11,9 @@ use crate::handles::Admin;
 impl Admin<'_> {
     /// Sets the change log retention of each shard in turn. Changes outside the new limits are
     /// discarded immediately. After an error, repeat the request to update the remaining shards.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
     pub async fn set_retention(self, retention: Retention) -> Result<(), Error> {
         let command = Command::Retain(retention);
         self.client

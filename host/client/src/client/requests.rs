@@ -105,8 +105,8 @@ impl Client {
         Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
     }
 
-    /// Like [`Self::propose_as`], but allows the node `min_timeout` to respond. Also returns the request
-    /// id.
+    /// Like [`Self::propose_as`], but allows the node `min_timeout` to respond. Also returns the
+    /// request id.
     pub(crate) async fn propose_within(
         &self,
         shard: ShardId,

@@ -15,12 +15,19 @@ use crate::handles::Functions;
 
 impl Functions<'_> {
     /// Points an alias to a previously uploaded component on every shard.
+    ///
+    /// # Errors
+    /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
+    /// been updated; repeat the request to finish.
     pub async fn set_alias(self, name: &str, component: ComponentHash) -> Result<(), Error> {
         self.update_alias(&Command::Point { name: to_name(name)?, component, source: None }).await
     }
 
     /// Removes an alias from every shard, along with components that no other alias or its history
     /// references. Returns false if the alias does not exist.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
     pub async fn remove_alias(self, name: &str) -> Result<bool, Error> {
         let remove = &Command::RemoveName { name: to_name(name)? };
         let existed = self.client.update_all_shards(|shard| async move {
@@ -33,15 +40,19 @@ impl Functions<'_> {
     }
 
     /// Routes a percentage (1 to 100) of an alias's key tags to another uploaded component, on
-    /// every shard. `None` removes the canary, as do [`Self::set_alias`] and [`Self::upload`]. Calls
-    /// with the same key tag always run the same component.
+    /// every shard. `None` removes the canary, as do [`Self::set_alias`] and [`Self::upload`].
+    /// Calls with the same key tag always run the same component.
+    ///
+    /// # Errors
+    /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
+    /// been updated; repeat the request to finish.
     pub async fn canary(self, name: &str, share: Option<(ComponentHash, u8)>) -> Result<(), Error> {
         self.update_alias(&Command::Canary { name: to_name(name)?, canary: share, source: None })
             .await
     }
 
-    /// Assigns `name` a component from the history of the alias `source`, like [`Self::set_alias`], or
-    /// like [`Self::canary`] if `percent` is set. Unlike those, it keeps the component's default
+    /// Assigns `name` a component from the history of the alias `source`, like [`Self::set_alias`],
+    /// or like [`Self::canary`] if `percent` is set. Unlike those, it keeps the component's default
     /// key scope from `source` when an administrator calls it.
     ///
     /// # Errors
@@ -73,6 +84,9 @@ impl Functions<'_> {
     }
 
     /// Returns an alias's current and previous components.
+    ///
+    /// # Errors
+    /// `NotFound` if the alias or component does not exist.
     pub async fn history(self, name: &str) -> Result<Alias, Error> {
         let request = Request::History { name: to_name(name)? };
         match self.client.send(ShardId::new(0), &request).await? {
@@ -90,6 +104,9 @@ impl Functions<'_> {
     }
 
     /// Returns a component as it was uploaded.
+    ///
+    /// # Errors
+    /// `NotFound` if the alias or component does not exist.
     pub async fn download(self, component: ComponentHash) -> Result<Vec<u8>, Error> {
         let mut whole = vec![];
         loop {
@@ -109,6 +126,9 @@ impl Functions<'_> {
     }
 
     /// Returns the functions of a component, with their types.
+    ///
+    /// # Errors
+    /// `NotFound` if the alias or component does not exist.
     pub async fn describe(self, component: &str) -> Result<Manifest, Error> {
         let request = Request::Describe { component: to_component(component)? };
         match self.client.send(ShardId::new(0), &request).await? {

@@ -55,6 +55,11 @@ pub struct DryRunReply {
 impl Client {
     /// Calls a function on the shard that owns `key`. The component is given by alias, or pinned by
     /// a hash such as `sha256:9f86d0...`.
+    ///
+    /// # Errors
+    /// `FunctionError` or `FunctionFault` if the function fails, `NotFound` if it does not exist,
+    /// and `InvalidArgument` if the arguments do not match its signature. `OutcomeUnknown` if the
+    /// write may have been applied.
     pub async fn call(
         &self,
         component: &str,
@@ -66,6 +71,9 @@ impl Client {
     }
 
     /// Calls a function if every one of `reads` still holds.
+    ///
+    /// # Errors
+    /// `Conflict` if a read is no longer valid. Otherwise the same as [`Self::call`].
     pub async fn call_if(
         &self,
         component: &str,
@@ -89,6 +97,9 @@ impl Client {
     /// transaction, retrying if its reads change. Like any call, it is applied atomically and
     /// exactly once, but it is slower and may fail under contention. A scan reads all shards, up to
     /// 16, unless a complete `{tag}` limits it to one.
+    ///
+    /// # Errors
+    /// The same as [`Self::call`].
     pub async fn call_cross_shard(
         &self,
         component: &str,
@@ -120,6 +131,10 @@ impl Client {
     ///
     /// In a historical query, `component` resolves to its current version, so new code can read
     /// old data.
+    ///
+    /// # Errors
+    /// The same as [`Self::call`], except `OutcomeUnknown`. `InvalidArgument` if the function
+    /// writes. `Compacted` if the requested history is no longer retained.
     pub async fn query(
         &self,
         component: &str,
@@ -133,6 +148,9 @@ impl Client {
     }
 
     /// Returns the result and effects that a call would have, without applying them.
+    ///
+    /// # Errors
+    /// `NotFound` if the function does not exist. The function's own failure is part of the reply.
     pub async fn dry_run(
         &self,
         component: &str,
@@ -176,6 +194,9 @@ impl Functions<'_> {
     /// identified by the revision it created, a [`Cause::CallWithArguments`] in the change log.
     ///
     /// [`Cause::CallWithArguments`]: aspen_core::change::Cause::CallWithArguments
+    ///
+    /// # Errors
+    /// `Compacted` if the requested history is no longer retained.
     pub async fn replay(
         self,
         shard: ShardId,

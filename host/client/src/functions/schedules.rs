@@ -54,6 +54,10 @@ impl Functions<'_> {
     /// client.functions().unschedule("restock", "stock").await?;
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Errors
+    /// `NotFound` if the component does not exist; `InvalidArgument` if the interval is out of
+    /// range.
     pub async fn schedule(
         self,
         name: &str,

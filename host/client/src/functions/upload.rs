@@ -29,6 +29,10 @@ pub struct UploadProgress {
 
 impl Functions<'_> {
     /// Stores a component on every shard and points `name` to it.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
+    /// may have been updated; repeat the request to finish.
     pub async fn upload(
         self,
         name: &str,
@@ -38,6 +42,10 @@ impl Functions<'_> {
     }
 
     /// Like [`Self::upload`], but calls `progress` after each part or whole component is delivered.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
+    /// may have been updated; repeat the request to finish.
     pub async fn upload_with(
         self,
         name: &str,

@@ -5,9 +5,9 @@
 //! leader by the address it originally joined with.
 //!
 //! Guarantees that an older placement map never replaces a newer one, and that redirects to an
-//! unresponsive node are ignored for [`REDIRECT_COOLDOWN`]. A node without a replica returns `NotHere` with
-//! its epoch and the replicas; this is ignored if the client's map is newer. Out of scope: sending
-//! requests (`link.rs`).
+//! unresponsive node are ignored for [`REDIRECT_COOLDOWN`]. A node without a replica returns
+//! `NotHere` with its epoch and the replicas; this is ignored if the client's map is newer. Out of
+//! scope: sending requests (`link.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

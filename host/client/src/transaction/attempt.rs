@@ -42,6 +42,9 @@ impl Transaction {
     }
 
     /// Returns the value of a key as the transaction sees it.
+    ///
+    /// # Errors
+    /// `Conflict` if an earlier read is no longer valid. Propagate it to trigger a retry.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>, Error> {
         let key = to_key(key)?;
         let (shard, reads, ranges) = {
@@ -73,6 +76,9 @@ impl Transaction {
     /// the check stops at the last key returned, so taking the head of a queue does not conflict
     /// with appends. A range without a `{tag}` is read on all shards, and all of them, up to
     /// [`TXN_SHARDS_MAX`], participate in the commit.
+    ///
+    /// # Errors
+    /// `Conflict` if an earlier read is no longer valid. Propagate it to trigger a retry.
     pub async fn scan(
         &self,
         range: impl Into<KeyRange>,
@@ -93,7 +99,8 @@ impl Transaction {
             let wanted = (limit - found.len()).saturating_add(deletes);
             let pages = shards.iter().map(|shard| self.page(*shard, range.clone(), wanted));
             let pages = try_join_all(pages).await?;
-            // Results are complete up to the end of the shortest page. Throttled entries are reread.
+            // Results are complete up to the end of the shortest page. Throttled entries are
+            // reread.
             let lasts = pages.iter().filter(|page| page.more).filter_map(|page| page.items.last());
             let rest = lasts.map(|last| &last.key).min().map(|last| range.beyond(last, false));
             let end = rest.as_ref().map(|rest: &KeyRange| rest.start.clone());

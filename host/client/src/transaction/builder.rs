@@ -80,6 +80,10 @@ impl ClientTransaction {
     }
 
     /// Commits the transaction exactly once, even if replies are lost.
+    ///
+    /// # Errors
+    /// `Conflict` if an expectation fails. [`Error::conflicts`] includes the current records, so a
+    /// retry needs no reads. `OutcomeUnknown` if the write may have been applied.
     pub async fn commit(self) -> Result<Commit, Error> {
         let command = self.builder.build()?;
         let transact = Transact { return_values: true, ..command.into() };

@@ -54,6 +54,10 @@ impl Client {
     /// println!("now {}", done.await?.value);
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Errors
+    /// Any error that `work` returns, or `Conflict` if all 200 attempts conflict. `OutcomeUnknown`
+    /// if the write may have been applied.
     pub async fn transact<T, F, W>(&self, work: W) -> Result<TransactionReply<T>, Error>
     where
         W: Fn(Transaction) -> F,

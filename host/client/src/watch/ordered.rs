@@ -6,9 +6,10 @@
 //! batch  [ up to 12:00:03                ] [ up to 12:00:07 ]
 //! ```
 //!
-//! Guarantees that a copy that applies batches in order matches a past state of the store after each
-//! batch. Cross-shard transactions are never split, and a client's commit never appears without its
-//! earlier ones. A batch costs one log entry per shard, unless the shard already has later entries.
+//! Guarantees that a copy that applies batches in order matches a past state of the store after
+//! each batch. Cross-shard transactions are never split, and a client's commit never appears
+//! without its earlier ones. A batch costs one log entry per shard, unless the shard already has
+//! later entries.
 
 use std::time::Duration;
 
@@ -58,6 +59,9 @@ impl Client {
     /// Like [`Self::watch`], but delivers changes in consistent batches. Starting from a timestamp
     /// delivers exactly the changes after it. Use the timestamp of a scan with
     /// [`crate::ReadAt::Time`], or of an earlier watch's last batch.
+    ///
+    /// # Errors
+    /// `Compacted` if the requested history is no longer retained.
     pub async fn watch_ordered(
         &self,
         range: impl Into<KeyRange>,
@@ -83,8 +87,8 @@ impl Client {
 }
 
 impl OrderedWatch {
-    /// Waits for the next non-empty batch. Can be retried after an error without losing its position.
-    /// Only `Compacted` is permanent.
+    /// Waits for the next non-empty batch. Can be retried after an error without losing its
+    /// position. Only `Compacted` is permanent.
     pub async fn recv(&mut self) -> Result<ChangeBatch, Error> {
         loop {
             let Some(waiting) = self.waiting.filter(|waiting| *waiting > self.time) else {

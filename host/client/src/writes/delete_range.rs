@@ -37,6 +37,9 @@ const STEP_INTERVAL: Duration = Duration::from_millis(8);
 
 impl Client {
     /// Deletes every key in a range and returns the count. Calls `removed` after each step.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if some keys may have been deleted; repeat the call to finish.
     pub async fn delete_range(
         &self,
         range: impl Into<KeyRange>,

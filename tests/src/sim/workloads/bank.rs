@@ -3,7 +3,7 @@
 use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, Val};
 
 use crate::sim::invariants::money;
-use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 /// One tag: all accounts live on one shard.
 const TAG: &str = "{bank}";

@@ -8,7 +8,7 @@ use aspen_client::Client;
 use futures::future::{join, join_all, join3};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 /// Keys that each burst writes. Their versions count the writes, and differ.
 const KEYS: usize = 5;

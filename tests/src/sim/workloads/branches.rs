@@ -12,7 +12,7 @@ use aspen_client::{
 };
 use madsim::time::{sleep, timeout};
 
-use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 use crate::sim::workloads::backups;
 
 const ACCOUNTS: u64 = 8;

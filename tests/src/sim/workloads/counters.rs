@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aspen_client::{Client, ErrorKind, Val};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const CLIENTS: u8 = 3;
 /// The initial balance: more than a run can transfer.

@@ -24,7 +24,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
             };
             // A write with an unknown outcome may still be applied.
             loop {
-                let (items, quotas) = (stored().await, retry_until_ok(|| client.admin().quotas()).await);
+                let (items, quotas) =
+                    (stored().await, retry_until_ok(|| client.admin().quotas()).await);
                 if items == stored().await {
                     let each = items
                         .iter()

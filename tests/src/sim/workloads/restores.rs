@@ -92,7 +92,8 @@ async fn change_catalog(worker: Worker, bank: Bytes) {
             1 => retry_until_ok(|| client.admin().set_quota(&prefix, Some(limit))).await,
             2 => retry_until_ok(|| client.functions().set_alias("brief", component)).await,
             3 => drop(
-                retry_until_ok(|| client.functions().schedule("brief", call.clone(), later, None)).await,
+                retry_until_ok(|| client.functions().schedule("brief", call.clone(), later, None))
+                    .await,
             ),
             4 => drop(retry_until_ok(|| client.functions().unschedule("brief", STEP)).await),
             _ => drop(retry_until_ok(|| client.functions().remove_alias("brief")).await),
@@ -104,10 +105,14 @@ async fn change_catalog(worker: Worker, bank: Bytes) {
 async fn compare_catalog(client: &Client) {
     let Some(step) = retry_until_ok(|| client.get(STEP)).await else { return };
     let step: u64 = String::from_utf8_lossy(step.value.as_bytes()).parse().unwrap();
-    let quota = retry_until_ok(|| client.admin().quotas()).await.pop().and_then(|quota| quota.limit.keys);
-    let has_name =
-        retry_until_ok(|| client.functions().list()).await.iter().any(|it| it.name.as_str() == "brief");
-    let found = (quota, has_name, !retry_until_ok(|| client.functions().schedules()).await.is_empty());
+    let quota =
+        retry_until_ok(|| client.admin().quotas()).await.pop().and_then(|quota| quota.limit.keys);
+    let has_name = retry_until_ok(|| client.functions().list())
+        .await
+        .iter()
+        .any(|it| it.name.as_str() == "brief");
+    let found =
+        (quota, has_name, !retry_until_ok(|| client.functions().schedules()).await.is_empty());
     let after = |step: u64| {
         let quota = step.checked_sub(1).map(|before| step - before % 5);
         (quota, (2..=4).contains(&(step % 5)), step % 5 == 3)

@@ -6,7 +6,7 @@ use aspen_client::{CallEndKind, Client, Error, ErrorKind, FirstRun, ScheduledCal
 use madsim::time::{Instant, sleep};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const TAG: &str = "{schedule}";
 /// The initial balance: more than a run can transfer.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use aspen_client::{Client, GuestFault, Val};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const PREFIX: &str = "{stamps}";
 

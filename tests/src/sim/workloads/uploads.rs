@@ -9,7 +9,7 @@ use aspen_core::refusal::Refusal;
 use madsim::time::{sleep, timeout};
 
 use crate::guests::padded;
-use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 /// Two examples: only the first has a function `touch`, only the second one `place`.
 const COMPONENTS: [&str; 2] = ["bank", "purchases"];
@@ -52,7 +52,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let components = Arc::clone(&site.components);
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            retry_until_ok(|| client.functions().upload(NAME, components[COMPONENTS[0]].clone())).await;
+            retry_until_ok(|| client.functions().upload(NAME, components[COMPONENTS[0]].clone()))
+                .await;
             retry_until_ok(|| client.call(NAME, "touch", "{teller}", &[])).await;
         })
     };

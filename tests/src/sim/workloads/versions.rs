@@ -14,7 +14,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use futures::future::join_all;
 
-use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok, is_outage};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const NAME: &str = "acting";
 /// An account whose balance is the marker, and an empty account.
@@ -43,7 +43,8 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     for (name, component) in
         [("spare-bank", "bank"), ("spare-purchases", "purchases"), (NAME, "bank")]
     {
-        retry_until_ok(|| client.functions().upload(name, site.components[component].clone())).await;
+        retry_until_ok(|| client.functions().upload(name, site.components[component].clone()))
+            .await;
     }
     for account in [MARK, OTHER] {
         retry_until_ok(|| client.put(account_key(account), NONE.to_le_bytes())).await;
@@ -123,5 +124,8 @@ async fn call(worker: &Worker, key: &str) {
         Err(error) => panic!("versions: a call had an unexpected result: {error}"),
     };
     worker.log(format_args!("found {found}"));
-    assert_ne!(found, PURCHASES, "versions: a call ran a component that its alias no longer pointed to");
+    assert_ne!(
+        found, PURCHASES,
+        "versions: a call ran a component that its alias no longer pointed to"
+    );
 }
