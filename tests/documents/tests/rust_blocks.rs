@@ -29,7 +29,7 @@ async fn documents_rust_blocks_run_as_printed() {
     let ticket = std::fs::read_to_string(".aspen/ticket").unwrap();
     let client = Client::connect(&ticket).await.unwrap();
 
-    // The README shows the function that `aspen new counter` writes, and a program that calls it.
+    // The README shows the function that `aspen new counter` writes.
     aspen_toolchain::scaffold::create("counter", Language::Rust).unwrap();
     let readme = include_str!("../../../README.md");
     let shown = readme.split("\n```rust\n").nth(1).unwrap().split("\n```").next().unwrap();
@@ -38,17 +38,13 @@ async fn documents_rust_blocks_run_as_printed() {
     let options = BuildOptions { target_dir: Some(guests), ..BuildOptions::default() };
     let counter = build(Path::new("counter"), &options).unwrap();
     client.functions().upload("counter", counter.component).await.unwrap();
-    let program = tokio::task::spawn_blocking(|| pages::readme::run().map_err(|e| e.to_string()));
-    program.await.unwrap().unwrap();
-
-    pages::client::run().await.unwrap();
 
     client.functions().upload("bank", component("bank")).await.unwrap();
     let bank = Bank::new(client.clone());
     for account in ["{berlin}/ada", "{berlin}/ben", "{rome}/eve"] {
         bank.open(account, 100).key(account).await.unwrap();
     }
-    pages::functions::run(client).await.unwrap();
+    pages::run(client).await.unwrap();
 
     for server in cluster.into_servers() {
         server.stop().await;

@@ -1,7 +1,7 @@
 //! The weight of the client: the crates that an application compiles because it links
 //! `aspen-client`.
 //!
-//! Enforces the bound stated in `docs/client.md`. Most of the crates come from iroh, whose relays
+//! Enforces the bound in `docs/guides/rust-client.md`. Most crates come from iroh, whose relays
 //! and name services cannot be disabled. Out of scope: build scripts and tests.
 
 use std::collections::BTreeSet;
@@ -32,6 +32,9 @@ fn client_brings_no_more_crates_than_the_docs_state() {
     // A limit far above the actual count would hide new crates.
     let allowed = CRATES_MAX - 3..=CRATES_MAX;
     assert!(allowed.contains(&crates.len()), "{} crates, {allowed:?} are allowed", crates.len());
-    let page = fs::read_to_string(root().join("docs/client.md")).unwrap();
-    assert!(page.contains(&format!("compiles {CRATES_MAX} crates at most")), "docs/client.md");
+    let page = fs::read_to_string(root().join("docs/guides/rust-client.md")).unwrap();
+    assert!(
+        page.contains(&format!("compiles {CRATES_MAX} crates at most")),
+        "docs/guides/rust-client.md"
+    );
 }
