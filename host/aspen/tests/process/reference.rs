@@ -116,7 +116,7 @@ fn sample_metrics() -> String {
     let directory = tempfile::tempdir().unwrap();
     let (dir, bank) = (directory.path().join("cluster"), directory.path().join("bank.wasm"));
     std::fs::write(&bank, guests::component("bank")).unwrap();
-    let server = Server::start(&["dev", "--nodes", "3", "--shards", "1", "--data", path(&dir)]);
+    let server = Server::start(&["dev", "--nodes", "3", "--shards", "1", path(&dir)]);
     let ok = |args: &[&str]| {
         let (code, output, errors) = run(&dir, args);
         assert_eq!(code, 0, "{args:?}: {errors}");
