@@ -5,7 +5,7 @@
 //! In a normal build this file is empty.
 //!
 //! `cargo sim-test --test simulation -- --nocapture`, or `make test-all` with every seed and bug.
-//! The simulation and the replay of a seed: `docs/testing.md`. Long sweeps are
+//! The simulation and the replay of a seed: `docs/internals/simulator.md`. Long sweeps are
 //! `make sim SEEDS=2000`.
 #![cfg(madsim)]
 
@@ -146,8 +146,8 @@ fn simulation_scenarios_of_the_past_stay_fixed() {
         // Seed 318. The same for uploaded code, whose name is its checksum.
         ("a component changes on the disk", "--fault statelost --workload uploads"),
         // Seed 177 corrupted a log after an unclean shutdown, which is not handled
-        // (docs/testing.md, "What is not covered"). After a clean shutdown redb detects the
-        // corruption, and a new node replaces the halted one.
+        // (docs/internals/testing.md, "What is not covered"). After a clean shutdown redb detects
+        // the corruption, and a new node replaces the halted one.
         ("a log rots after a clean stop", "--fault logrot --fault members"),
         // Seed 10143. The log persisted a commit index covering entries that were not yet durable.
         // A node that crashed at that point could not restart. Now only durable entries are

@@ -1,9 +1,9 @@
 //! Full and continuous backups of a cluster, stored as a directory of checksummed files.
 //!
 //! `create.rs` copies a live cluster, `follow.rs` appends subsequent changes, `check.rs` verifies
-//! checksums, and `restore.rs` creates a new cluster from a backup. `docs/backup-format.md`
-//! specifies the format. Guarantees that a directory with a manifest is complete, because the
-//! manifest is written last.
+//! checksums, and `restore.rs` creates a new cluster from a backup.
+//! `docs/reference/backup-format.md` specifies the format. Guarantees that a directory with a
+//! manifest is complete, because the manifest is written last.
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `error`, `files`: errors; checksummed, optionally encrypted files

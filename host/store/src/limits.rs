@@ -193,7 +193,7 @@ pub const IDLE_CONNECTIONS_MAX: usize = 8;
 /// at most 1,002 bytes of a row, including numeric columns, in a 4 KiB page ("Database File
 /// Format", section 1.6). Longer rows keep half that and spill to overflow pages. In a rowid table,
 /// 1,000-byte values take a third of the space, 4,000-byte values take nine tenths, and reads and
-/// writes take about half the time (`docs/performance.md`, "Large values").
+/// writes take about half the time (`docs/design/performance-history.md`, "Large values").
 pub const INLINE_BYTES_MAX: usize = 900;
 
 /// Write-ahead log growth that triggers a checkpoint. The state is synced once per 64 MiB of

@@ -34,7 +34,8 @@ pub struct Costs {
 
 /// Costs measured on two real cores, scaled by 100 because the simulator's clock has millisecond
 /// resolution: 32 us of leader CPU per two-key transfer call, including apply, consensus and
-/// network (docs/performance.md); 0.31 ms per log commit and 2 us per entry (redb, fdatasync).
+/// network (docs/design/performance-history.md); 0.31 ms per log commit and 2 us per entry (redb,
+/// fdatasync).
 pub const COSTS: Costs = Costs {
     apply: Duration::from_micros(3_200),
     commit: Duration::from_millis(31),

@@ -235,7 +235,8 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     assert_eq!(ok(data, &["get", "k7"]), "7");
 }
 
-/// Returns the text of an edited manifest, with the checksum that docs/backup-format.md describes.
+/// Returns the text of an edited manifest, with the checksum that docs/reference/backup-format.md
+/// describes.
 pub fn with_checksum(mut manifest: Json) -> String {
     let Some(members) = manifest.as_object_mut() else { return manifest.to_string() };
     members.remove("checksum");

@@ -1,4 +1,4 @@
-"""The rows of the Python section of docs/guest-differences.md."""
+"""The rows of the Python section of docs/reference/guest-differences.md."""
 
 import ast
 import time

@@ -1,5 +1,5 @@
-//! The Rust rows of `docs/guest-differences.md`, the test vectors, and the harness, all against the
-//! component.
+//! The Rust rows of `docs/reference/guest-differences.md`, the test vectors, and the harness, all
+//! against the component.
 
 use std::fmt::Debug;
 

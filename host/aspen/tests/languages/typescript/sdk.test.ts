@@ -1,4 +1,4 @@
-// Tests of the TypeScript SDK, with each row of its section in docs/guest-differences.md.
+// Tests of the TypeScript SDK, with each row of its section in docs/reference/guest-differences.md.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
