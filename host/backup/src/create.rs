@@ -278,6 +278,7 @@ impl ShardCopy {
 }
 
 /// Runs blocking work on another thread, except in the single-threaded simulator.
+#[cfg_attr(madsim, expect(deprecated, reason = "the simulator never reaches `spawn_blocking`"))]
 pub async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {

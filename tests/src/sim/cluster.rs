@@ -337,7 +337,7 @@ impl SimCluster {
     }
 
     /// Selects the newer or older binary for a machine's next restart.
-    pub fn upgrade_binary(&self, number: u8, is_newer: bool) {
+    pub fn set_upgraded(&self, number: u8, is_newer: bool) {
         self.machines[&number].is_newer.store(is_newer, Ordering::Relaxed);
     }
 

@@ -41,8 +41,9 @@ const REQUESTS_MAX: usize = 800;
 /// Shorter than a view's idle timeout.
 const SCAN_WAIT: Duration = Duration::from_secs(8);
 
-const OPTIONS: Options =
-    Options::default().timeout(PATIENCE).attempt_timeout(Duration::from_secs(2));
+fn options() -> Options {
+    Options::default().timeout(PATIENCE).attempt_timeout(Duration::from_secs(2))
+}
 
 /// The honest tenant, with what it stored before the attack.
 struct Victim {
@@ -129,7 +130,8 @@ async fn connect(site: &Site<'_>, number: u8) -> (Client, Arc<SimTransport>) {
     let transport = machine.build().spawn(bound).await.expect("it ends").expect("the port is free");
     let nodes: Vec<_> = (1..=site.cluster.initial_members).map(node_address).collect();
     (
-        retry_until_ok(|| Client::with_transport(transport.clone(), nodes.clone(), OPTIONS)).await,
+        retry_until_ok(|| Client::with_transport(transport.clone(), nodes.clone(), options()))
+            .await,
         transport,
     )
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_client::{Client, Options};
+use aspen_client::{Client, Error, ErrorKind, Options};
 use aspen_net::BoxFuture;
 use bytes::Bytes;
 use madsim::task::JoinHandle;

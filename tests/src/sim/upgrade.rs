@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use aspen_client::Client;
+use aspen_client::{Client, ErrorKind};
 use aspen_core::ids::ProfileId;
 use aspen_functions::injected::NEXT_PROFILE;
 use aspen_protocol::ErrorReply;
@@ -50,7 +50,7 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
 async fn replace(cluster: &SimCluster, number: u8, is_newer: bool, trace: &Trace) {
     let which = if is_newer { "newer" } else { "older" };
     trace.event(format_args!("n{number} gets the {which} binary"));
-    cluster.upgrade_binary(number, is_newer);
+    cluster.set_upgraded(number, is_newer);
     cluster.crash(number).await;
     cluster.restart(number);
 }

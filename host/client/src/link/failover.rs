@@ -55,7 +55,7 @@ impl Link {
             biased;
             done = self.attempt(Target::Leader(shard), leader, body, deadline) => done,
             () = self.leader_changed(shard, leader) => {
-                let text = format!("{} stopped responding and is no longer the leader", leader.addr);
+                let text = format!("{} is unresponsive and is no longer the leader", leader.addr);
                 Attempt::Ambiguous { why: silent(text) }
             }
         }
@@ -69,7 +69,7 @@ impl Link {
         Box::pin(self.poll_for_successor(shard, leader, started)).await;
     }
 
-    /// Like [`Self::succeeded`], without the initial delay. `heard` is when the leader was last
+    /// Like [`Self::leader_changed`], without the initial delay. `heard` is when the leader was last
     /// known to be alive.
     async fn poll_for_successor(&self, shard: ShardId, leader: &PeerAddr, mut heard: Instant) {
         let packets = || self.transport.packets_from(leader, Purpose::Client);

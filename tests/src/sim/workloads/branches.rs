@@ -156,7 +156,7 @@ async fn scan(worker: &Worker) {
                 u64::from_le_bytes(value.expect("a balance has 8 bytes"))
             };
             let (seen, accounts) = (items.iter().map(cents).sum::<u64>(), items.len() as u64);
-            let is_whole = accounts == ACCOUNTS || options.at.is_some();
+            let is_whole = accounts == ACCOUNTS || options.at != ReadAt::Snapshot;
             assert!(is_whole && seen == accounts * CENTS, "money: seen by a scan {options:?}");
         }
         Err(error) => worker.log(format_args!("scan: {error}")),

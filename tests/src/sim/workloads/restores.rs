@@ -117,7 +117,7 @@ async fn compare_catalog(client: &Client) {
         let quota = step.checked_sub(1).map(|before| step - before % 5);
         (quota, (2..=4).contains(&(step % 5)), step % 5 == 3)
     };
-    assert!(found == ttl(step) || found == ttl(step - 1), "restore: step {step} has {found:?}");
+    assert!(found == after(step) || found == after(step - 1), "restore: step {step} has {found:?}");
 }
 
 /// Runs a continuous backup and then kills it. Returns true if the directory has a restore point.
@@ -146,12 +146,12 @@ async fn check(client: Client, files: Files) {
         assert!(for_ms < 300_000, "backup: no backup completed although all faults are healed");
     }
     let ranges = backup::ranges(&files).unwrap();
-    let moment = || {
+    let point = || {
         let (first, last) = ranges[rand::random_range(0..ranges.len())];
         Timestamp::new(rand::random_range(first.get()..=last.get()))
     };
     let mut hashes = vec![];
-    for time in (0..POINTS_IN_TIME).map(|_| moment()) {
+    for time in (0..POINTS_IN_TIME).map(|_| point()) {
         let expected = retry_until_ok(|| RecordsHash::of_cluster(&client, Some(time), drop)).await;
         assert_eq!(hash(&files, time).unwrap(), expected, "backup: wrong records as of {time}");
         hashes.push((time, expected));
@@ -159,7 +159,7 @@ async fn check(client: Client, files: Files) {
     let shards = client.router().shards();
     let (time, expected) = hashes[0];
     assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: another hash");
-    restore(&client, &files, moment(), shards % 3 + 1).await;
+    restore(&client, &files, point(), shards % 3 + 1).await;
 
     if lose_a_segment(&files.directory().join("changes")) {
         assert!(backup::check(&files, drop).is_err(), "backup: verification missed a gap");
@@ -182,10 +182,10 @@ fn hash(files: &Files, time: Timestamp) -> Result<RecordsHash, BackupError> {
 async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -> RecordsHash {
     let directory = files.directory().with_file_name(format!("restored-{shards}"));
     let store = aspen_node::open_sharded(directory, shards).await.unwrap();
-    let moment = Restorable::find(files, Some(time)).unwrap();
-    let hash = moment.restore(store.node(), true, drop).await.unwrap();
+    let point = Restorable::find(files, Some(time)).unwrap();
+    let hash = point.restore(store.node(), true, drop).await.unwrap();
     sleep(Duration::from_secs(2)).await;
-    let saved = async |client: &Client, at| {
+    let saved = async |client: &Client, at: Option<ReadAt>| {
         let options = ScanOptions::default().at(at.unwrap_or_default());
         let items = retry_until_ok(|| client.scan_all(KeyRange::prefix("saved/"), options)).await;
         let kept = |Item { key, record }| {
