@@ -10,7 +10,8 @@ perf record --quiet -a -F 2000 -k CLOCK_BOOTTIME -o "$data" -- "$@" | while read
 done > target/loads
 while read -r end line; do
   echo "$line"
-  perf report -i "$data" --time "$(awk "BEGIN { printf \"%.2f\", $end - 2 }"),$end" --sort comm,dso,sym -n -q -t ';' --stdio 2>/dev/null \
+  perf report -i "$data" --time "$(awk "BEGIN { printf \"%.2f\", $end - 2 }"),$end" \
+    --sort comm,dso,sym -n -q -t ';' --stdio 2>/dev/null \
     | awk -F';' 'NF < 5 || $3 ~ /swapper/ { next }
       { name = $5; sub(/^ *\[.\] [<&]*/, "", name); sub(/[:_ ].*/, "", name) }
       name ~ /^(core|alloc|std|hashbrown|bytes|futures)$/ { name = "std" }
@@ -18,6 +19,7 @@ while read -r end line; do
       $4 ~ /libc/ { name = "libc" }
       $4 ~ /kernel/ { name = "kernel" }
       { samples[name] += $2; all += $2 }
-      END { for (name in samples) if (samples[name] > all / 67) printf "%.0f%% %s\n", 100 * samples[name] / all, name }' \
+      END { for (name in samples) if (samples[name] > all / 67)
+        printf "%.0f%% %s\n", 100 * samples[name] / all, name }' \
     | sort -rn | paste -sd ' '
 done < target/loads

@@ -27,8 +27,8 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     load::client_runtime()?.block_on(async {
         let (admin, writer) = (cluster.client().await?, Client::connect(&writer).await?);
         load::run(&admin, load::put, 256, time).await?;
-        in_turns(
-            "with a role and a budget, against an administrator",
+        alternate(
+            "role with a budget vs. administrator",
             (&writer, load::put),
             (&admin, load::put),
             time,
@@ -37,8 +37,8 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         let limit = QuotaLimit { keys: Some(1 << 40), bytes: Some(1 << 50) };
         admin.admin().set_quota(&"lot-*".parse()?, Some(limit)).await?;
         load::run(&admin, put_under_quota, 256, 2 * time).await?;
-        in_turns(
-            "under a quota, against other keys",
+        alternate(
+            "keys with a quota vs. keys without",
             (&admin, put_under_quota),
             (&admin, load::put),
             time,
@@ -57,7 +57,7 @@ fn put_under_quota(client: Client, n: u64) -> Done {
 
 /// Prints the median ratio of two rates, measured over 10 x `time`. Runs are short, so a flush
 /// affects few of them.
-async fn in_turns(
+async fn alternate(
     what: &str,
     with: (&Client, Work),
     without: (&Client, Work),

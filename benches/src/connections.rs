@@ -13,7 +13,7 @@ const CLIENTS: usize = 256;
 
 /// Measures both cases in alternating runs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
-    println!("\n{CLIENTS} clients start at once: {}", load::THREE_NODES);
+    println!("\n{CLIENTS} clients connecting concurrently: {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
     cluster.run(&["auth", "role", "writer", "write:key-*"])?;

@@ -53,9 +53,8 @@ async fn fill(client: &Client) -> Result<(), Failure> {
 /// Measures the move at `rate` writes per second.
 pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
-        "\nmoving a replica of a shard of 1 GB (a million values of 1,000 bytes) from one of three \
-         nodes to a fourth,\nall and the client on this machine, durable, {rate} writes/s of 100 \
-         bytes to 100,000 keys of that shard"
+        "\nmoving a 1 GB replica (a million 1,000-byte values) to a fourth node; all processes \
+         local, durable\nload on that shard: {rate} writes/s, 100-byte values, 100,000 keys"
     );
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 4, 1)?;

@@ -132,7 +132,7 @@ impl FedShard {
                 of_batch.iter().map(|key| view.get(key)).collect::<Result<Vec<_>, _>>()
             })?;
             spent += cpu_seconds().since(before, 1e6).read;
-            assert!(records.iter().all(Option::is_some), "every key is there");
+            assert!(records.iter().all(Option::is_some), "every key exists");
         }
         Ok(spent / (BATCHES * BATCH) as f64)
     }
@@ -181,12 +181,13 @@ fn checked(n: u64, keys: u64, optimistic: bool) -> Command {
     let key = key(load::spread(n) % keys).expect("16 bytes");
     let value = Value::new(vec![b'v'; 100]).expect("100 bytes");
     let expected = Compare::ModRevision(Relation::Greater, Revision::new(0)).into();
-    let command = match optimistic {
-        true => WriteCommand::OptimisticTransaction {
+    let command = if optimistic {
+        WriteCommand::OptimisticTransaction {
             read_set: vec![Read::Key { key: key.clone(), expected }],
             write_set: vec![WriteOp::set(key, value)],
-        },
-        false => WriteCommand::CompareAndSwap { key, expected, value },
+        }
+    } else {
+        WriteCommand::CompareAndSwap { key, expected, value }
     };
     Command::Transact(command.into())
 }
@@ -224,8 +225,8 @@ async fn measure_size(keys: u64) -> Result<Costs, Failure> {
     fed.close().await;
     println!(
         "{keys:>10} keys: put {:.1} (and {:.1} in the flush), compare-and-swap {swap:.1}, \
-         transaction of one read and one write {transaction:.1} ({:.2}x)\n{:>16} put of a key that \
-         only the file holds {put_from_file:.1}, read of one {read:.1}",
+         transaction of one read and one write {transaction:.1} ({:.2}x)\n{:>16} put of a flushed \
+         key {put_from_file:.1}, read of one {read:.1}",
         cost.apply,
         cost.flush,
         transaction / swap,
@@ -242,7 +243,7 @@ pub fn measure() -> Result<(), Failure> {
         let small = measure_size(SIZES[0]).await?;
         let large = measure_size(SIZES[1]).await?;
         println!(
-            "{} keys / {}: put {:.2}x, put of a key that only the file holds {:.2}x, read {:.2}x",
+            "{} keys / {}: put {:.2}x, put of a flushed key {:.2}x, read {:.2}x",
             SIZES[1],
             SIZES[0],
             large.put / small.put,

@@ -118,10 +118,7 @@ fn client_memory(directory: &Path, consistent: bool) -> Result<f64, Failure> {
         most = most.max(megabytes(child.id(), "VmHWM").unwrap_or(0.0));
         std::thread::sleep(Duration::from_millis(2));
     }
-    match child.wait()?.success() {
-        true => Ok(most),
-        false => Err("aspen scan fails".into()),
-    }
+    if child.wait()?.success() { Ok(most) } else { Err("aspen scan failed".into()) }
 }
 
 /// A cluster with all keys.
@@ -150,7 +147,8 @@ impl Site {
 /// Measures scans of a million keys.
 pub fn measure() -> Result<(), Failure> {
     println!(
-        "\nscan of {KEYS} keys, 16-byte keys, 100-byte values; three nodes and the client here"
+        "\nscan of {KEYS} keys, 16-byte keys, 100-byte values; three nodes and a client on this \
+         machine"
     );
     let runtime = client_runtime()?;
     let sites = [runtime.block_on(Site::start(1))?, runtime.block_on(Site::start(8))?];
@@ -174,8 +172,8 @@ pub fn measure() -> Result<(), Failure> {
             let time = times[at][ROUNDS / 2].as_secs_f64();
             let (rate, client) = (KEYS as f64 / time, client_memory(directory.path(), consistent)?);
             println!(
-                "{what:<16} {shards} shards  {time:>5.2} s  {rate:>8.0} keys/s  at most {:>4.0} MB \
-                 more in the three nodes, {client:.0} MB in all in the client",
+                "{what:<16} {shards} shards  {time:>5.2} s  {rate:>8.0} keys/s  peak memory: \
+                 nodes +{:>4.0} MB, client {client:.0} MB",
                 nodes[at]
             );
         }

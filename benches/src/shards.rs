@@ -235,7 +235,7 @@ pub struct Components {
 /// that take longer to apply. Also reports busy cores, because a second shard can only use CPU that
 /// the first leaves idle.
 pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> {
-    println!("\none embedded node with one shard and with two (fsync before each answer)");
+    println!("\none embedded node with one shard and with two (fsync before each response)");
     let seconds = || cpu::stat("/proc/self/stat").map_or(0.0, |(_, seconds)| seconds);
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(async {
@@ -263,8 +263,8 @@ pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> 
             ("call of a two-key transfer", transfer, 1000),
             ("call that places an order", order, 256),
             ("call that places an order", order, 1000),
-            ("call that tells a rank", submit, 256),
-            ("call that tells a rank", submit, 1000),
+            ("call that returns a rank", submit, 256),
+            ("call that returns a rank", submit, 1000),
         ] {
             let (mut rates, mut cores) = ([0.0; 2], [0.0; 2]);
             // Alternate so that changes in machine speed affect both equally.

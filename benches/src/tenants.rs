@@ -26,14 +26,15 @@ use crate::load::{self, THREE_NODES};
 /// The attacker's budget in units per second: a few percent of what the cluster can do.
 const BUDGET: &str = "500";
 
-const TURNS: usize = 5;
+const ROUNDS: usize = 5;
 
 const SHARD: ShardId = ShardId::new(0);
 
 /// Prints the median ratio of the honest tenant's put rate with each attack and without.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!(
-        "\nputs of a tenant, 64 in flight, beside one with a budget of {BUDGET}: {THREE_NODES}"
+        "\ntenant puts, 64 in flight, with a noisy neighbor limited to a budget of {BUDGET}: \
+         {THREE_NODES}"
     );
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
@@ -52,7 +53,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         for (what, in_flight, request) in attacks()? {
             let leader = hostile.nodes()[usize::from(cluster.leader(&admin).await?) - 1];
             let mut ratios = vec![];
-            for _ in 0..TURNS {
+            for _ in 0..ROUNDS {
                 // Changing the budget clears the debt from the previous run.
                 for budget in ["1", BUDGET] {
                     cluster.run(&["auth", "change", "hostile", "--budget", budget])?;
@@ -65,7 +66,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
                 ratios.push(2.0 * beside / (before + rate().await?));
             }
             ratios.sort_by(f64::total_cmp);
-            let (median, least, most) = (ratios[TURNS / 2], ratios[0], ratios[TURNS - 1]);
+            let (median, least, most) = (ratios[ROUNDS / 2], ratios[0], ratios[ROUNDS - 1]);
             println!("{what}, {in_flight} in flight: {median:.2} ({least:.2} to {most:.2})");
         }
         tokio_real::join!(admin.close(), honest.close());

@@ -62,7 +62,7 @@ impl Zipf {
 }
 
 fn balance(record: &Option<Record>) -> Result<u64, Failure> {
-    let record = record.as_ref().ok_or("the account is there")?;
+    let record = record.as_ref().ok_or("the account exists")?;
     Ok(u64::from_le_bytes(record.value.as_bytes().try_into()?))
 }
 
@@ -145,7 +145,7 @@ pub async fn audit(client: &Client) -> Result<(), Failure> {
     if sum == ACCOUNTS * CENTS {
         Ok(())
     } else {
-        Err(format!("the accounts have {sum} cents").into())
+        Err(format!("account balances total {sum} cents").into())
     }
 }
 

@@ -21,9 +21,9 @@ use crate::load::{self, THREE_NODES};
 use crate::throttled::ThrottledWrites;
 
 /// Runs with and without unauthenticated clients, each with a fixed connection count and duration.
-const TURNS: u32 = 9;
+const ROUNDS: u32 = 9;
 const CONNECTIONS: u32 = 2_000;
-const TURN: Duration = Duration::from_secs(10);
+const ROUND_TIME: Duration = Duration::from_secs(10);
 
 /// The authorized client's writes per second. A flush dominates the p99 of any run it falls in, so
 /// use the median.
@@ -32,8 +32,8 @@ const RATE: u64 = 1_000;
 /// Measures on three nodes; all unauthenticated clients connect to the leader.
 pub fn measure() -> Result<(), Failure> {
     println!(
-        "\n{} connections of unauthenticated clients, {CONNECTIONS} in {TURN:?}: {THREE_NODES}",
-        TURNS * CONNECTIONS
+        "\n{} unauthenticated connections, {CONNECTIONS} per {ROUND_TIME:?}: {THREE_NODES}",
+        ROUNDS * CONNECTIONS
     );
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
@@ -48,42 +48,43 @@ pub fn measure() -> Result<(), Failure> {
     let address =
         placement.address(aspen_client::NodeId::new(leader.into())).ok_or("no leader")?.parse()?;
     let mut ratios = vec![];
-    for _ in 0..TURNS {
+    for _ in 0..ROUNDS {
         let writes = ThrottledWrites::start(&runtime, &client, RATE);
-        std::thread::sleep(TURN);
+        std::thread::sleep(ROUND_TIME);
         let quiet = writes.finish(&runtime)?.print("without unauthenticated clients");
         let writes = ThrottledWrites::start(&runtime, &client, RATE);
         let secret = removed.clone();
-        let outsiders = std::thread::spawn(move || {
+        let unauthenticated = std::thread::spawn(move || {
             // On Linux, priority is per thread.
             rustix::process::nice(19)?;
             tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?
-                .block_on(knock(address, secret))
+                .block_on(connect_unauthenticated(address, secret))
         });
-        std::thread::sleep(TURN / 2);
+        std::thread::sleep(ROUND_TIME / 2);
         let begun = Instant::now();
         let new = runtime.block_on(cluster.client())?;
         runtime.block_on(new.get("a"))?;
         let first_read = begun.elapsed();
         runtime.block_on(new.close());
-        let handshakes = outsiders.join().map_err(|_| "the unauthenticated clients panicked")??;
+        let handshakes =
+            unauthenticated.join().map_err(|_| "the unauthenticated clients panicked")??;
         ratios.push(writes.finish(&runtime)?.print("with unauthenticated clients") / quiet);
         let memory = megabytes(cluster.process(leader)?, "VmRSS").ok_or("no VmRSS")?;
         println!(
-            "  {handshakes} whole handshakes; a new client read after {first_read:.0?}; the leader \
-             has {memory:.0} MB"
+            "  {handshakes} completed handshakes; first read by a new client in {first_read:.0?}; \
+             leader memory {memory:.0} MB"
         );
     }
     ratios.sort_by(f64::total_cmp);
-    println!("p99 with unauthenticated clients against without: {ratios:.2?}");
+    println!("p99 with unauthenticated clients relative to baseline: {ratios:.2?}");
     runtime.block_on(client.close());
     cluster.stop()
 }
 
 /// Opens the connections for one run. Returns the number of completed handshakes.
-async fn knock(node: PeerAddr, removed: Secret) -> Result<usize, Failure> {
+async fn connect_unauthenticated(node: PeerAddr, removed: Secret) -> Result<usize, Failure> {
     let (id, socket) =
         (EndpointId::from_bytes(node.id.as_bytes())?, node.addr.socket().ok_or("no IP address")?);
     let (unknown, removed) = (endpoint(&Secret::generate()).await?, endpoint(&removed).await?);
@@ -94,7 +95,7 @@ async fn knock(node: PeerAddr, removed: Secret) -> Result<usize, Failure> {
     recorder.set_nonblocking(true)?;
     let (begun, mut tasks) = (Instant::now(), JoinSet::new());
     for number in 0..CONNECTIONS {
-        sleep_until((begun + TURN * number / CONNECTIONS).into()).await;
+        sleep_until((begun + ROUND_TIME * number / CONNECTIONS).into()).await;
         let to = EndpointAddr::new(id).with_ip_addr(socket);
         match number % 5 {
             0 => tasks.spawn(connect(unknown.clone(), to, Purpose::Client, true)),
