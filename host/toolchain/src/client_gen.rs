@@ -16,6 +16,7 @@ mod model;
 
 mod uploaded;
 mod wit;
+pub mod interface;
 mod write;
 mod typescript;
 mod python;

@@ -63,7 +63,7 @@ fn process_arguments_are_read_as_they_are_printed() {
         assert_eq!(call(&["echo", "raw", bytes]).1, bytes);
     }
     let (code, _, errors) = call(&["echo", "rights", "{raed}"]);
-    let want = "aspen: argument rights: there is no flag raed, but read, write, grant-all";
+    let want = "aspen: argument rights: unknown flag raed; expected one of: read, write, grant-all";
     assert_eq!((code, &errors[..]), (2, want));
     let (code, _, errors) = call(&["echo", "check", "-1", "none"]);
     assert_eq!((code, &errors[..]), (2, "aspen: argument cents: expected u64, found -1"));

@@ -225,7 +225,7 @@ impl Module {
         parts.iter().filter_map(field).collect()
     }
 
-    fn ty(&self, shape: &Shape) -> Type {
+    pub(super) fn ty(&self, shape: &Shape) -> Type {
         let boxed = |shape: &Shape| Box::new(self.ty(shape));
         let maybe = |shape: &Option<Box<Shape>>| shape.as_deref().map(boxed);
         let names = |parts: &[Part]| parts.iter().map(|part| part.wit.clone()).collect();
