@@ -10,8 +10,8 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-use crate::commands::access::{Access, AccessCommand};
 use crate::commands::audit::Audit;
+use crate::commands::auth::{Auth, AuthCommand};
 use crate::commands::backup::{Backup, BackupCommand};
 use crate::commands::build::{Build, New};
 use crate::commands::calls::{Call, Query};
@@ -25,13 +25,12 @@ use crate::commands::connect::{connect, within};
 use crate::commands::dev::Dev;
 use crate::commands::doctor::Doctor;
 use crate::commands::import::Import;
-use crate::commands::keys::{Delete, Export, Get, Put, Scan};
+use crate::commands::keys::{Delete, Export, Get, Put, Route, Scan};
 use crate::commands::leases::Lease;
 use crate::commands::logs::{Logs, Stats};
 use crate::commands::node::Node;
 use crate::commands::replay::Replay;
 use crate::commands::replay_call::DryRun;
-use crate::commands::route::Route;
 use crate::commands::schedules::{Schedule, Schedules, Unschedule};
 use crate::commands::sign::Sign;
 use crate::commands::status::Status;
@@ -40,9 +39,9 @@ use crate::commands::top::Top;
 use crate::commands::txn::Txn;
 use crate::commands::values::timeout;
 use crate::commands::{
-    access, backup, build, calls, changes, client_gen, cluster, components, dev, doctor, from_node,
-    import, keys, leases, logs, node, replay, replay_call, restore, route, schedules, sign, status,
-    test, top, txn,
+    auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor, from_node,
+    import, keys, leases, logs, node, replay, replay_call, restore, schedules, sign, status, test,
+    top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -84,20 +83,21 @@ pub enum LogFormat {
 pub struct Cli {
     /// Cluster to connect to: a directory created by `aspen dev` or `aspen node`, a ticket file, or
     /// a ticket string.
-    #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_CONNECT", default_value = ".aspen")]
+    #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_CONNECT")]
+    #[arg(default_value = ".aspen")]
     pub connect: String,
 
-    /// Give up after this time: 500ms, 30s, 5m [default: 30s for each request]
+    /// Timeout for the whole command: 500ms, 30s, 5m [default: 30s for each request]
     #[arg(long, global = true, display_order = GLOBAL, value_name = "TIME", value_parser = timeout)]
     pub timeout: Option<Duration>,
 
-    /// Events to log on standard error, such as `warn` or `aspen_node=debug` [default: errors].
-    /// RUST_LOG does the same.
+    /// Log filter, such as `warn` or `aspen_node=debug`; overrides RUST_LOG [default: error]
     #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG", value_name = "FILTER")]
     pub log: Option<String>,
 
     /// Log format: human-readable text, or one JSON object per line.
-    #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG_FORMAT", value_name = "FORMAT", default_value = "text")]
+    #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG_FORMAT")]
+    #[arg(value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
 
     #[command(subcommand)]
@@ -154,7 +154,7 @@ pub enum Command {
     /// Create, check and restore backups.
     Backup(Backup),
     /// Manage access control and quotas, and read the audit log.
-    Auth(Access),
+    Auth(Auth),
     /// Inspect key routing and log entries, or generate man pages.
     #[command(subcommand)]
     Debug(DebugCommand),
@@ -347,14 +347,16 @@ impl Cli {
                     command,
                     Command::Watch(_)
                         | Command::Top(_)
-                        | Command::Auth(Access {
-                            command: Some(AccessCommand::Audit(Audit { follow: true, .. })),
+                        | Command::Auth(Auth {
+                            command: Some(AuthCommand::Audit(Audit { follow: true, .. })),
                             ..
                         })
                         | Command::Status(Status { watch: Some(_), .. })
                 );
                 let limit = self.timeout.filter(|_| !continues);
-                let done = within(limit, command.run_with(&client, self.timeout)).await;
+                let done =
+                    within(limit, command.is_read_only(), command.run_with(&client, self.timeout))
+                        .await;
                 // Any remaining connections close when the process exits.
                 let _ = tokio_real::time::timeout(CLOSE_TIMEOUT, client.close()).await;
                 done
@@ -364,6 +366,25 @@ impl Cli {
 }
 
 impl Command {
+    /// Returns true if the command is known not to write, so a timeout leaves no unknown outcome.
+    fn is_read_only(&self) -> bool {
+        use FunctionCommand::{Describe, History, List, Logs, Replay, Schedules, Stats};
+        matches!(
+            self,
+            Command::Get(_)
+                | Command::Scan(_)
+                | Command::Query(_)
+                | Command::Status(_)
+                | Command::Backup(_)
+                | Command::Debug(_)
+                | Command::Data(DataCommand::Versions(_) | DataCommand::Export(_))
+                | Command::Function(List(_) | Describe(_) | History(_) | Schedules(_))
+                | Command::Function(Logs(_) | Stats(_) | Replay(_))
+                | Command::Cluster(Cluster::Members { .. } | Cluster::Status { .. })
+                | Command::Cluster(Cluster::Doctor(_) | Cluster::Verify(_) | Cluster::Metrics(_))
+        )
+    }
+
     async fn run_with(&self, client: &Client, timeout: Option<Duration>) -> Result<(), Failure> {
         let offline = || Err(Failure::Usage { message: "this command runs offline".into() });
         match self {
@@ -408,10 +429,10 @@ impl Command {
                 FunctionCommand::Sign(_) => offline(),
             },
             Command::Debug(command) => match command {
-                DebugCommand::Route(options) => route::run(client, options).await,
+                DebugCommand::Route(options) => keys::route(client, options).await,
                 DebugCommand::Replay(_) | DebugCommand::Manual { .. } => offline(),
             },
-            Command::Auth(options) => access::run(client, options, timeout).await,
+            Command::Auth(options) => auth::run(client, options, timeout).await,
             Command::Dev(_)
             | Command::Node(_)
             | Command::New(_)

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use aspen::cli::{LogFormat, parse};
-use aspen::commands::open_files::allow_all;
 use aspen::failure::Failure;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_real as tokio;
 use tracing_subscriber::EnvFilter;
 
@@ -20,12 +20,14 @@ const LOG_DEFAULT: &str = "error,aspen_node::slow=warn,openraft::raft::raft_inne
 
 /// How long shutdown waits for blocking work. Killing a compiler process takes milliseconds, but a
 /// host name lookup can take much longer.
-const END_WAIT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     let cli = parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
-    // Nodes need many open files, and `restore` and `backup from-node` also run a node.
-    allow_all();
+    // Raise the open file limit: 140 shards exhaust the common default of 1,024. On failure the
+    // old limit remains, which may still be enough.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     if let Some(code) = cli.run_without_runtime() {
         return code;
     }
@@ -33,7 +35,7 @@ fn main() -> ExitCode {
     let filter = match EnvFilter::try_new(wanted.as_deref().unwrap_or(LOG_DEFAULT)) {
         Ok(filter) => filter,
         Err(error) => {
-            eprintln!("aspen: --log or RUST_LOG is not a filter: {error}");
+            eprintln!("aspen: --log or RUST_LOG is not a valid filter: {error}");
             return ExitCode::from(2);
         }
     };
@@ -49,10 +51,12 @@ fn main() -> ExitCode {
     let done = match runtime {
         Ok(runtime) => {
             let done = runtime.block_on(cli.run());
-            runtime.shutdown_timeout(END_WAIT);
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
             done
         }
-        Err(error) => Err(Failure::Refused { message: format!("cannot start threads: {error}") }),
+        Err(error) => {
+            Err(Failure::Refused { message: format!("cannot start the async runtime: {error}") })
+        }
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use aspen_server::server::{Server, ServerError};
 
 /// How often the new node checks whether the cluster can reach it.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Fails before joining if the ticket's cluster has no such node.
 pub async fn must_be_member(
@@ -27,28 +27,27 @@ pub async fn must_be_member(
     let info = client.admin().cluster().await;
     client.close().await;
     let placement = info?.placement;
-    match placement.nodes.contains_key(&node) {
-        true => Ok(()),
-        false => {
-            Err(Failure::NotFound { message: format!("the cluster has no node {node} to replace") })
-        }
+    if placement.nodes.contains_key(&node) {
+        Ok(())
+    } else {
+        Err(Failure::NotFound { message: format!("the cluster has no node {node} to replace") })
     }
 }
 
 /// Removes the node `replaced`, which `server` is replacing. Never returns.
-pub async fn take_place(server: &Server, replaced: Option<NodeId>, ticket: Option<&Ticket>) {
+pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Option<&Ticket>) {
     let own = server.node().id();
     if let (Some(node), Some(ticket)) = (replaced.filter(|node| *node != own), ticket) {
         // Replicas are only placed on nodes that the leader can reach.
         while !server.node().is_led() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         match remove(node, ticket).await {
-            Ok(true) => eprintln!("node {node} is no longer a member; node {own} has its place"),
+            Ok(true) => eprintln!("node {node} is no longer a member; node {own} has replaced it"),
             Ok(false) => {}
             Err(error) => eprintln!(
-                "aspen: node {node} is still a member: {error}; `aspen cluster remove-node {}` \
-                 tries again",
+                "aspen: node {node} is still a member: {error}; retry with `aspen cluster \
+                 remove-node {}`",
                 node.get()
             ),
         }

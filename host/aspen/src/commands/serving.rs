@@ -15,7 +15,9 @@ pub fn compile_apart() {
     let program = if linux.exists() { Ok(linux) } else { std::env::current_exe() };
     match program {
         Ok(program) => server::compile_apart(CompileCheck::new(program, "compile-check")),
-        Err(error) => tracing::warn!(%error, "uploads are compiled in this process"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot locate the binary; compiling uploads in-process")
+        }
     }
 }
 

@@ -20,7 +20,10 @@ fn process_principal_calls_one_function_and_does_nothing_else() {
     node.ok(&["upload", path(&bank), "--name", "bank"]);
     node.ok(&["call", "bank", "open", "--key", "account/ada", "ada", "100"]);
     let begins = node.ok(&["auth"]);
-    assert!(begins.starts_with("every ticket of this cluster may do everything"), "{begins}");
+    assert!(
+        begins.starts_with("access control is disabled: all tickets have full access"),
+        "{begins}"
+    );
     node.ok(&["auth", "role", "till", "call:bank:balance", "read:catalog/*"]);
     let till = node.ok(&["auth", "add", "till-1", "--role", "till"]);
 
@@ -90,7 +93,7 @@ fn process_function_touches_only_the_keys_in_its_key_scope() {
     let query = node.run(&["query", "bank", "balance", "--key", "account/ben", "ben"]);
     assert!(query.0 == 7 && query.2.contains("accessed account/ben"), "{query:?}");
     let listed = node.ok(&["auth"]);
-    assert!(listed.ends_with("ban*       account/{t}* statistics/*"), "{listed}");
+    assert!(listed.ends_with("ban*   account/{t}* statistics/*"), "{listed}");
     node.ok(&["auth", "scope", "ban*", "--everything"]);
     assert_eq!(open("ben").0, 0);
 }
@@ -102,13 +105,13 @@ fn process_client_keeps_its_secret_and_expires() {
     let file = node.dir.with_file_name("client.key");
     let key = node.ok(&["auth", "new-key", path(&file)]);
     let refused = node.run(&["auth", "new-key", path(&file)]);
-    assert!(refused.0 == 1 && refused.2.contains("a key is never replaced"), "{refused:?}");
+    assert!(refused.0 == 1 && refused.2.contains("refusing to overwrite"), "{refused:?}");
     let public = node.ok(&["auth", "add", "reader", "--role", "reader", "--key", &key]);
     let (code, _, errors) = with(&public, &["scan"]);
     assert!(code != 0 && errors.contains("has no secret key"), "{errors}");
     let ticket = node.ok(&["auth", "complete", &public, "--key-file", path(&file)]);
     let again = node.run(&["auth", "complete", &ticket, "--key-file", path(&file)]);
-    assert!(again.0 == 1 && again.2.contains("has a secret already"), "{again:?}");
+    assert!(again.0 == 1 && again.2.contains("already contains a secret"), "{again:?}");
     assert_eq!(with(&ticket, &["scan"]).0, 0);
 
     let again = node.run(&["auth", "add", "other", "--role", "reader", "--key", &key]);
@@ -117,7 +120,7 @@ fn process_client_keeps_its_secret_and_expires() {
         "{again:?}"
     );
     let unknown = node.run(&["auth", "remove", "nobody"]);
-    assert_eq!((unknown.0, &unknown.2[..]), (4, "aspen: not found: principal nobody"));
+    assert_eq!((unknown.0, &unknown.2[..]), (4, "aspen: principal nobody does not exist"));
     let unknown = node.run(&["auth", "add", "x", "--role", "none"]);
     assert!(unknown.0 == 4 && unknown.2.contains("aspen auth role none"), "{unknown:?}");
     let bad = node.run(&["auth", "role", "x", "eat:cake"]);
@@ -137,7 +140,7 @@ fn process_client_keeps_its_secret_and_expires() {
 
     assert_eq!(node.run(&["auth", "change", "reader"]).0, 2);
     let none = node.run(&["auth", "scope", "none", "--everything"]);
-    assert_eq!((none.0, &none.2[..]), (4, "aspen: not found: key scope of none"));
+    assert_eq!((none.0, &none.2[..]), (4, "aspen: key scope for none does not exist"));
     node.ok(&["auth", "change", "reader", "--budget", "900"]);
     node.ok(&["auth", "change", "reader", "--expires", "1ms"]);
     let kept = node.ok(&["auth", "--json"]);

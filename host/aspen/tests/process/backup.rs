@@ -97,7 +97,7 @@ fn process_backup_brings_everything_back() {
     let again = node.run(&["backup", path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.starts_with("good: 33 keys, "), "{checked}");
+    assert!(checked.starts_with("valid: 33 keys, "), "{checked}");
 
     // An independent reader of the format finds the same records.
     assert_eq!(read_by_python(&[path(&backup)]), records(&node.dir));
@@ -152,7 +152,7 @@ fn process_backup_as_a_stream_has_records_and_settings() {
         assert_eq!(std::fs::read_dir(&spool).unwrap().count(), 0);
     }
     node.fails(&format!("backup check {archive}"), 1, "extract the archive first");
-    node.fails("backup - --json", 2, "no --json");
+    node.fails("backup - --json", 2, "cannot be combined with --json");
     let tar = Command::new("tar").args(["xvf", &archive, "-C", &backup]).output().unwrap();
     assert!(tar.status.success() && tar.stdout.ends_with(b"manifest.json\n"), "{tar:?}");
 
@@ -170,9 +170,10 @@ pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in from.read_dir().unwrap() {
         let file = file.unwrap();
-        match file.path().is_dir() {
-            true => copy(&file.path(), &to.join(file.file_name())),
-            false => drop(std::fs::copy(file.path(), to.join(file.file_name())).unwrap()),
+        if file.path().is_dir() {
+            copy(&file.path(), &to.join(file.file_name()))
+        } else {
+            std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
         }
     }
 }
@@ -248,7 +249,7 @@ fn process_import_writes_what_scan_printed() {
     // CSV preserves quotes, commas and newlines within values.
     let table = directory.path().join("keys.csv");
     let (code, _, errors) = node.run(&["scan", "--csv", "--limit", "0"]);
-    assert!(code == 1 && errors.contains("is not text"), "{errors}");
+    assert!(code == 1 && errors.contains("is not valid UTF-8"), "{errors}");
     node.ok(&["delete", r"\xff\x00"]);
     other.ok(&["delete", r"\xff\x00"]);
     std::fs::write(&table, node.ok(&["data", "export", "--csv"])).unwrap();
@@ -257,13 +258,13 @@ fn process_import_writes_what_scan_printed() {
     assert_eq!(values(&other), values(&node));
     std::fs::write(&table, "key,worth\na,1\n").unwrap();
     let (code, _, errors) = node.run(&["data", "import", path(&table)]);
-    assert!(code == 1 && errors.contains("names no column `value`"), "{errors}");
+    assert!(code == 1 && errors.contains("has no column `value`"), "{errors}");
 
     std::fs::write(&file, "{\"key\": \"a\", \"value\": \"1\"}\n{\"key\": \"b\", \"value\": 2}\n")
         .unwrap();
     let (code, _, errors) = other.run(&["data", "import", path(&file)]);
     assert!(code == 1 && errors.contains("keys.json: line 2: "), "{errors}");
-    assert!(errors.contains("`value` is neither a text nor"), "{errors}");
+    assert!(errors.contains("`value` must be a string or"), "{errors}");
 }
 
 /// Some TTLs have almost run out at backup time, and expire as soon as the clock advances.
@@ -398,7 +399,7 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
         || spool.read_dir().unwrap().any(|it| it.unwrap().path().join("begun.json").exists());
     let (archive, errors) =
         interrupt(aspen(&node.dir).args(["backup", "-"]).env("TMPDIR", &spool), is_spooled);
-    assert!(errors.contains("interrupted: there is no backup"), "{errors}");
+    assert!(errors.contains("interrupted: no backup was created"), "{errors}");
     assert!(!archive.contains("manifest.json"));
     assert_eq!(spool.read_dir().unwrap().count(), 0);
 
@@ -410,7 +411,7 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     node.ok(&["put", "late", "x"]);
     kill_until_complete(&node.dir, &make, || backup.join("manifest.json").exists());
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.starts_with("good: 10000 keys, "), "{checked}");
+    assert!(checked.starts_with("valid: 10000 keys, "), "{checked}");
 
     std::fs::write(data.join("letter"), "dear").unwrap();
     let restore = ["backup", "restore", path(&backup), "--data", path(&data)];

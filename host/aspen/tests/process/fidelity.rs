@@ -103,7 +103,7 @@ fn process_deleted_prefix_of_large_values_can_be_read_as_of_before() {
     });
     let (time, _) = moment(&node);
     let counted = node.ok(&["delete", "--prefix", "{doc}", "--dry-run"]);
-    assert!(counted.starts_with("200 keys would be removed, 3278 kB"), "{counted}");
+    assert!(counted.starts_with("200 keys would be removed, 3.1 MiB"), "{counted}");
     assert_eq!(node.ok(&["delete", "--prefix", "{doc}"]), "200 keys removed");
     assert_eq!(node.ok(&["data", "export", "{doc}", "--at", &text(time)]).lines().count(), 200);
 }
@@ -149,7 +149,7 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
     });
     drop(follower);
     node.ok(&["cluster", "doctor", "--backup", path(&backup)]);
-    refused(&other, &["cluster", "doctor", "--backup", path(&backup)], "of another cluster");
+    refused(&other, &["cluster", "doctor", "--backup", path(&backup)], "of a different cluster");
 
     let last = (1..).find(|n| !backup.join(format!("changes/segment-{n}.json")).exists()).unwrap();
     let segment = format!("changes/segment-{}.json", last - 2);
@@ -168,7 +168,7 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
         copy(&backup, &broken);
         fault(&broken.join(file));
         refused(&node, &["backup", "check", path(&broken)], reason);
-        refused(&node, &["cluster", "doctor", "--backup", path(&broken)], "does not restore");
+        refused(&node, &["cluster", "doctor", "--backup", path(&broken)], "cannot be restored");
         let earlier = node.run(&["backup", "check", path(&broken), "--at", &times[0]]);
         assert_eq!(earlier.0 == 0, file == segment, "{earlier:?}");
     }
@@ -230,7 +230,7 @@ fn process_import_reports_dropped_leases_and_refuses_an_export_that_failed() {
     let (code, failed, _) = node.run(&["data", "export", "--at", "2099-01-01T00:00:00Z"]);
     std::fs::write(&file, &failed).unwrap();
     assert_ne!(code, 0);
-    refused(&node, &["data", "import", path(&file)], "the export failed here");
+    refused(&node, &["data", "import", path(&file)], "the export is incomplete");
 }
 
 #[test]

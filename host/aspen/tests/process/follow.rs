@@ -157,7 +157,7 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
     std::fs::write(&bank, component("bank")).unwrap();
     node.ok(&["upload", path(&bank), "--name", "bank"]);
     write(&node, 4, &lease);
-    let follower = Follower::start(&node, &backup, &["--whole-every", "2s"]);
+    let follower = Follower::start(&node, &backup, &["--full-every", "2s"]);
     moments.push(moment(&node));
     follower.whole();
     write(&node, 5, &lease);
@@ -228,7 +228,7 @@ fn process_backup_keeps_a_schedule_that_ran_after_the_restore_point() {
             "function schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
         ));
         let due = made.parse::<Json>().unwrap()["due_ms"].as_u64().unwrap();
-        let follower = Follower::start(&node, Path::new(&backup), &["--whole-every", "100ms"]);
+        let follower = Follower::start(&node, Path::new(&backup), &["--full-every", "100ms"]);
         follower.whole();
         follower.until(moment(&node).0);
         drop(follower);

@@ -45,7 +45,7 @@ fn process_name_keeps_its_functions_unless_forced() {
     };
     let breaks = |args: &[&str]| {
         let (code, _, errors) = run(&dir, args);
-        let shown = errors.contains("was deep: func()\n  now gone");
+        let shown = errors.contains(":\n  function deep was removed\nuse");
         assert!(code == 1 && shown && errors.contains("--allow-breaking"), "{args:?}: {errors}");
         ok(&[args, &["--allow-breaking"]].concat());
     };
@@ -175,19 +175,25 @@ fn process_dry_run_makes_the_past_calls_again() {
     };
     let same = try_with("bank-next", &[]);
     let want = [
-        "3 calls: 0 with another result, 0 with other writes, 0 with other fuel; 1.00 of the fuel",
-        "1 more calls have larger arguments, which are not kept",
-        "1 more calls are runs of schedules, whose arguments are not kept",
+        "3 calls: 0 with a different result, 0 with different writes, 0 with different fuel \
+         usage; 1.00 of the fuel",
+        "skipped 1 calls whose arguments were too large to retain",
+        "skipped 1 calls made by schedules",
     ];
     assert_eq!(same, want.join("\n"));
     let differs = try_with("other", &["--limit", "1"]);
     assert!(
-        differs
-            .starts_with("1 calls: 1 with another result, 1 with other writes, 1 with other fuel"),
+        differs.starts_with(
+            "1 calls: 1 with a different result, 1 with different writes, 1 with different \
+                 fuel usage"
+        ),
         "{differs}"
     );
-    assert!(differs.contains("\n2 more calls are beyond --limit\n"), "{differs}");
-    assert!(differs.contains("first: transfer(\"ada\", \"ben\", 5) at r3 of s0"), "{differs}");
+    assert!(differs.contains("\nskipped 2 calls beyond --limit\n"), "{differs}");
+    assert!(
+        differs.contains("first difference: transfer(\"ada\", \"ben\", 5) at r3 on s0"),
+        "{differs}"
+    );
     assert!(differs.contains("read    account/ada: version 1"), "as it was then: {differs}");
     let json = try_with("other", &["--json", "--since", "10m"]);
     let json = json.parse::<serde_json::Value>().unwrap();

@@ -67,7 +67,7 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     assert_eq!((&ada["leases"], &ada["sessions"]), (&1.into(), &1.into()));
     assert_eq!(with(&initial_admin, "auth release nobody").0, 4);
     assert_eq!(with(&initial_admin, "auth remove ada").0, 0);
-    assert!(with(&initial_admin, "auth release ada").2.contains("1 leases stay"));
+    assert!(with(&initial_admin, "auth release ada").2.contains("1 leases remain"));
     assert_eq!(with(&initial_admin, "get code").0, 0);
     assert!(with(&initial_admin, "auth release ada --leases").1.ends_with("1 leases"));
     let begun = Instant::now();
@@ -141,7 +141,7 @@ fn process_schedule_of_a_removed_node_pauses_and_stays_paused_in_a_restore() {
     let _joined = Server::start(&["node", "--data", &second, "--join", first]);
     assert_eq!(with(&second, "function schedule orphan --every 1s bank touch --key k").0, 0);
     node.does("function schedule kept --every 1s bank touch --key k");
-    node.fails("cluster remove-node 2 --force", 0, "ticket will pause");
+    node.fails("cluster remove-node 2 --force", 0, "ticket will be paused");
     wait_until_paused(first, "orphan");
     node.does(&format!("backup {}", node.file("backup")));
     let restored = Node::restore(&node.file("backup"));

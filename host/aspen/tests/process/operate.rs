@@ -18,11 +18,11 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     let before = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     assert_eq!(run(&dir, &["put", "a", "right"]).0, 0);
     let (code, _, errors) = doctor(&dir);
-    assert!(code == 1 && errors.contains("ask `aspen --connect"), "{errors}");
+    assert!(code == 1 && errors.contains("use `aspen --connect"), "{errors}");
     node.interrupt();
     let (code, report, errors) = doctor(&dir);
     assert_eq!((code, &errors[..]), (0, ""));
-    assert!(report.contains("\ns0 ") && report.ends_with("all is well"), "{report}");
+    assert!(report.contains("\ns0 ") && report.ends_with("no problems found"), "{report}");
     // The time that the clock is compared with.
     let report: Json = run(&dir, &["cluster", "doctor", path(&dir), "--json"]).1.parse().unwrap();
     assert!(u128::from(report["time_ms"].as_u64().unwrap()) >= before, "{report}");
@@ -57,10 +57,10 @@ fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
     assert_eq!((code, &errors[..]), (0, ""), "{reported}");
     assert!(reported.starts_with("cluster is healthy: nodes 1, shards 2\n"), "{reported}");
     assert!(
-        reported.contains("\nadvice: one node: ") && !reported.contains("paused"),
+        reported.contains("\nadvice: a single node ") && !reported.contains("paused"),
         "{reported}"
     );
-    assert!(reported.contains("\nadvice: every ticket may do everything"), "{reported}");
+    assert!(reported.contains("\nadvice: access control is disabled"), "{reported}");
     let (code, reported, _) =
         run(&dir, &["cluster", "doctor", "--json", "--backup", path(directory.path())]);
     let reported: serde_json::Value = serde_json::from_str(&reported).unwrap();
@@ -108,7 +108,7 @@ fn process_new_node_takes_the_place_of_a_lost_one() {
     assert!(!fourth.exists());
     let join = [&join[..], &["3"]].concat();
     let new = Server::start(&join);
-    new.says("node n3 is no longer a member; node n4 has its place");
+    new.says("node n3 is no longer a member; node n4 has replaced it");
     let (code, status, _) = run(&first, &["status"]);
     assert!(code == 0 && status.contains("n4") && !status.contains("n3"), "{status}");
     // The same command starts the node again.
@@ -159,8 +159,7 @@ fn process_files_that_cannot_be_written_are_refused_before_anything_is_done() {
     let [dir, note, nowhere] = ["n1", "note", "none/file"].map(|name| directory.path().join(name));
     std::fs::write(&note, "precious").unwrap();
     let init = ["node", "--data", path(&dir), "--init", "--shards", "1", "--metrics-file"];
-    for (file, expect) in [(&note, "something else in it"), (&nowhere, "directory does not exist")]
-    {
+    for (file, expect) in [(&note, "unrelated data"), (&nowhere, "directory does not exist")] {
         let refused = Server::try_start(&[&init[..], &[path(file)]].concat()).err();
         assert!(refused.is_some_and(|errors| errors.contains(expect)));
     }
@@ -183,7 +182,7 @@ fn process_status_of_a_client_over_its_budget_invents_no_outage() {
     assert_eq!(run(&dir, &[&add[..], &[path(&ticket)]].concat()).0, 0);
     for _ in 0..3 {
         let (code, status, errors) = run(&ticket, &["--timeout", "2s", "status"]);
-        let is_reported = code == 0 || errors.contains("budget") || errors.contains("gave up");
+        let is_reported = code == 0 || errors.contains("budget") || errors.contains("timed out");
         assert!(is_reported && !status.contains("quorum"), "{code} {status} {errors}");
     }
 }

@@ -76,7 +76,7 @@ fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     };
     let untouched = files();
     let inside = run(third, &["backup", "from-node", path(third), path(&third.join("backup"))]);
-    assert!(inside.0 == 1 && inside.2.contains("outside of the nodes"), "{inside:?}");
+    assert!(inside.0 == 1 && inside.2.contains("outside the data directories"), "{inside:?}");
     assert!(!third.join("backup").exists());
     let (code, reported, errors) = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(code == 0 && reported.starts_with("saved: 21 keys, "), "{reported}{errors}");
@@ -84,7 +84,7 @@ fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     // A backup of another node must not resume this one.
     let again = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
-    assert!(errors.contains("s1 is from n3: writes since"), "{errors}");
+    assert!(errors.contains("s1 was recovered from n3: writes since"), "{errors}");
     let left: Vec<_> =
         directory.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
     assert_eq!(left.len(), 2, "the copy is gone: {left:?}");
@@ -110,7 +110,7 @@ fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
     refused(one, "--allow-missing-shards");
     let saved =
         run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
-    assert!(saved.0 == 0 && saved.2.contains("all keys and schedules of s"), "{saved:?}");
+    assert!(saved.0 == 0 && saved.2.contains("all keys and schedules on s"), "{saved:?}");
     refused(&directory.path().join("none"), "does not contain an Aspen node");
     // An empty log file counts as lost: with a new log, the node could vote twice.
     std::fs::write(dirs[0].join("log.redb"), "").unwrap();

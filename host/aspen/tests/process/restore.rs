@@ -165,7 +165,7 @@ fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
         "{reported}"
     );
     let (code, output, errors) = new.run(&["cluster", "unpause"]);
-    assert_eq!(output, "consumer fast resumed\nconsumer slow may not know order/2");
+    assert_eq!(output, "consumer fast resumed\nconsumer slow may have missed a change to order/2");
     assert!(code == 1 && errors.contains("still paused: slow;"), "{errors}");
     assert!(
         consume(&new, "slow").is_err_and(|error| error.kind() == ErrorKind::FailedPrecondition

@@ -16,7 +16,7 @@ use crate::txn::Node;
 const WHO: &str = r#"(component
     (import "aspen:function/context@0.1.0" (instance $context
         (export "principal" (func (result (option string))))
-            (export "roles" (func (result (list string))))))
+        (export "roles" (func (result (list string))))))
     (core module $memory (memory (export "m") 1) (global $at (mut i32) (i32.const 0))
         (func (export "r") (param i32 i32 i32 i32) (result i32)
             (global.set $at (i32.add (global.get $at) (i32.const 256))) (global.get $at)))
@@ -27,8 +27,9 @@ const WHO: &str = r#"(component
     (core func $roles (canon lower (func $context "roles") (memory $m) (realloc $r)))
     (core module $who
         (import "c" "principal" (func $principal (param i32)))
-            (import "c" "roles" (func $roles (param i32)))
-        (func (export "run") (result i32) (call $principal (i32.const 0))
+        (import "c" "roles" (func $roles (param i32)))
+        (func (export "run") (result i32)
+            (call $principal (i32.const 0))
             (call $roles (i32.const 12)) (i32.const 0)))
     (core instance $i (instantiate $who (with "c" (instance
         (export "principal" (func $principal)) (export "roles" (func $roles))))))
@@ -75,7 +76,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
         write(&node, "bank.wasm", guests::component("bank"))
     ));
     let set = node.does("auth quota account/{t}* --keys 5000");
-    assert_eq!(set, "account/{t}*  5000 of 5000 keys, 75 kB; fullest shard 100%");
+    assert_eq!(set, "account/{t}*  5000 of 5000 keys, 73.2 KiB; fullest shard 100%");
     let (over, open) = (
         "quota exceeded: account/{t}* is limited to 5000 keys: delete",
         "call bank open --key {t} {t}ada 1",
@@ -100,9 +101,9 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
     assert!(node.does("auth usage").contains("5000 of 5000 keys"));
     node.does("auth quota log/* --remove");
     node.does("put log/1 123456");
-    node.fails("auth quota log/* --remove", 4, "not found: quota log/*");
-    node.fails("auth quota log/* --keys 2", 2, "some would get no key");
-    node.fails("auth quota log/ --keys 1", 2, "write 'log/*'");
+    node.fails("auth quota log/* --remove", 4, "quota log/* does not exist");
+    node.fails("auth quota log/* --keys 2", 2, "at least one key per shard");
+    node.fails("auth quota log/ --keys 1", 2, "use 'log/*'");
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     sign(&bank, "shop", &other);
     node.fails(&upload, 9, unsigned);
     sign(&bank, "shop-test", &good);
-    node.fails(&upload, 1, "signed for the name shop-test");
+    node.fails(&upload, 1, "signed for alias shop-test");
     let renamed =
         std::fs::read_to_string(format!("{bank}.sig")).unwrap().replace("shop-test", "shop");
     write(&node, "bank.wasm.sig", renamed);
@@ -137,7 +138,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     node.fails(alias, 9, unsigned);
     node.fails("function canary shop --to free --percent 5 --allow-breaking", 9, unsigned);
     node.fails(&format!("{alias} --signature {bank}.sig"), 1, "signed for another component");
-    node.fails(&format!("{alias} --signature {bank}"), 1, "no file of `aspen function sign`");
+    node.fails(&format!("{alias} --signature {bank}"), 1, "not a valid signature file");
     node.fails(
         &format!("function sign {who} --name a --key-file {good} --output {good}"),
         1,

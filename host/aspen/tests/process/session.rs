@@ -40,7 +40,7 @@ fn process_session_of_the_readme_works() {
     assert_eq!(run(&dir, &["function", "list"]), ok(""));
     assert_eq!(
         run(&dir, &["call", "none", "f", "--key", "k"]),
-        (4, "aspen: not found: component none; there are none".into())
+        (4, "aspen: not found: component none; none are defined".into())
     );
     assert_eq!(run(&dir, &["put"]).0, 2);
     assert_eq!(run(&dir, &["put", &"k".repeat(2000), "v"]).0, 2);
@@ -143,7 +143,7 @@ fn process_directory_in_use_and_directory_without_a_node_are_named() {
     let none = Server::try_start(&["node", "--data", path(&empty)]).err().unwrap();
     assert!(none.contains("does not contain an Aspen node; create one with"), "{none}");
     let bad = Server::try_start(&["node", "--data", path(&empty), "--join", "aspen1xyz"]);
-    assert!(bad.err().unwrap().contains("bad ticket"));
+    assert!(bad.err().unwrap().contains("invalid ticket"));
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
     let (code, status) = run(&dir, &["status"]);
     assert!(code == 1 && status.contains("free up disk space on n1"), "{status}");
     std::fs::remove_file(&filler).unwrap();
-    server.says("serves again");
+    server.says("has resumed serving requests");
     assert_eq!(run(&dir, &["put", "again", "1"]).0, 0);
     server.kill();
     let server = Server::start(&later(path(&dir)));
@@ -264,7 +264,7 @@ fn process_delete_removes_all_keys_that_begin_alike() {
     assert!((1..2_500).contains(&rest), "{rest}");
     assert_eq!(node.ok(&["scan"]), "older\tstays");
     let (code, _, errors) = node.run(&["delete", "--prefix", ""]);
-    assert!(code == 2 && errors.contains("say --all"), "{errors}");
+    assert!(code == 2 && errors.contains("use --all"), "{errors}");
     assert_eq!(node.run(&["delete"]).0, 2);
     assert_eq!(node.ok(&["delete", "--all"]), "1 keys removed");
 }

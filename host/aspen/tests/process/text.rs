@@ -91,11 +91,11 @@ fn process_exit_code_reports_the_kind_of_failure() {
     for command in ["logs", "stats", "history", "rollback", "remove", "describe"] {
         check(&["function", command, "ehco"], 4, "; did you mean echo?");
     }
-    check(&["function", "unschedule", "x"], 4, "schedule x: not found; there are none");
+    check(&["function", "unschedule", "x"], 4, "schedule x does not exist; none are defined");
     check(
         &["debug", "replay", "0", "1", "--data", "nowhere"],
         4,
-        "nowhere is not a directory of a node",
+        "nowhere is not a node data directory",
     );
     check(&["node", "--data", "new", "--join", "nowhere"], 4, "cannot read the ticket nowhere");
     panic_is_reported_again(node);
@@ -149,6 +149,22 @@ fn process_timeout_applies_to_the_whole_command() {
         [&["upload", path(&file), "--name", "large"][..], &["function", "logs", "--follow"]]
     {
         let (code, _, errors) = run(&dir, &[&["--timeout", "1s"], command].concat());
-        assert_eq!(code, 3, "{command:?}: {errors}");
+        let want = if command[0] == "upload" { 8 } else { 3 };
+        assert_eq!(code, want, "{command:?}: {errors}");
+    }
+}
+
+#[test]
+fn process_describe_uses_wit_names_if_the_client_may_download_the_component() {
+    let node = Node::start(1);
+    upload(&node, "echo");
+    let described = node.does("function describe echo");
+    assert!(described.contains("\nflags rights { read, write, grant-all }\n"), "{described}");
+    node.does("auth role caller call:echo");
+    let ticket = node.does("auth add ada --role caller");
+    let (code, generated, errors) = run(ticket.as_ref(), &["function", "describe", "echo"]);
+    assert_eq!(code, 0, "{errors}");
+    for text in [described, generated] {
+        assert_eq!(text.matches("grant-all").count(), 1, "{text}");
     }
 }

@@ -96,7 +96,7 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     let replicas = [
         " nodes  shards [replicas] functions  clients  conflicts  log",
         "node  shard             term  applied  to apply  keys  state",
-        "n1    s1                   ?       ??         0     0  leads",
+        "n1    s1                   ?       ??         0     0  leader",
         "",
     ];
     terminal.shows(&["Tab", "Down", "Enter"], &replicas);
@@ -108,9 +108,9 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     terminal.shows(&["Tab", "Enter"], &log);
     let conflicts = [
         " nodes  shards  replicas  functions  clients [conflicts] log",
-        "per second  in all  key",
-        "         0       2  hot",
-        "         0       1  cold",
+        "per second  total  key",
+        "         0      2  hot",
+        "         0      1  cold",
     ];
     terminal.shows(&["BTab"], &conflicts);
 }

@@ -124,7 +124,8 @@ fn process_txn_commits_or_names_every_key_in_the_way() {
     let done = node.ok(&["txn", "--json", "get a", "delete gone"]);
     let results = format!(
         "\"results\":[{{\"key\":\"a\",\"operation\":\"get\",\"record\":{record}}},\
-         {{\"key\":\"gone\",\"operation\":\"delete\",\"version\":0}}],\"revision\":2,\
+         {{\"key\":\"gone\",\"operation\":\"delete\",\"version\":0}}],\
+         \"revision\":2,\
          \"succeeded\":true"
     );
     assert!(done.starts_with(r#"{"committed":true,"#) && done.contains(&results), "{done}");
@@ -159,12 +160,12 @@ fn process_lease_holds_keys_until_it_is_over() {
     node.ok(&["put", "lock/a", "me", "--lease", "0:1"]);
     assert!(node.ok(&["get", "lock/a", "--json"]).contains("\"lease\":\"0:1\","));
     let kept = node.ok(&["lease", "keepalive", "0:1"]);
-    assert!(kept.starts_with("lease 0:1 is due at 20") && kept.ends_with('Z'), "{kept}");
+    assert!(kept.starts_with("lease 0:1 expires at 20") && kept.ends_with('Z'), "{kept}");
     let shown = node.ok(&["lease", "show", "0:1"]);
     assert!(shown.ends_with(" of 1h left, 1 keys\nlock/a"), "{shown}");
     let shown = node.ok(&["lease", "show", "0:1", "--json"]);
     assert!(shown.starts_with(r#"{"keys":["lock/a"],"lease":"0:1","left_ms":"#), "{shown}");
-    assert_eq!(node.ok(&["lease", "revoke", "0:1"]), "lease 0:1 is over, removed 1 keys");
+    assert_eq!(node.ok(&["lease", "revoke", "0:1"]), "lease 0:1 revoked, removed 1 keys");
     assert_eq!(node.run(&["get", "lock/a"]).0, 4);
     let (code, _, errors) = node.run(&["lease", "show", "0:1"]);
     assert_eq!((code, &errors[..]), (4, "aspen: lease 0:1: not found"));
@@ -215,7 +216,7 @@ fn process_key_with_a_ttl_expires() {
     assert_eq!(node.ok(&["get", "long"]), "x");
     let (code, _, errors) = node.run(&["put", "a", "x", "--ttl", "soon"]);
     assert_eq!(code, 2);
-    assert!(errors.contains("expected a time such as 500ms, 30s, 5m, 2h or 1d"), "{errors}");
+    assert!(errors.contains("expected a duration such as 500ms, 30s, 1h30m or 7d"), "{errors}");
 }
 
 #[test]
@@ -224,7 +225,8 @@ fn process_scan_continues_with_its_token() {
     node.ok(&["txn", "set k1 1", "set k2 2", "set k3 3", "set other 4"]);
     let (code, output, note) = node.run(&["scan", "k", "--limit", "2", "--keys-only"]);
     assert_eq!((code, &output[..]), (0, "k1\nk2"));
-    let token = note.strip_prefix("(the first 2; --limit 0 shows all, --token resumes: ");
+    let token =
+        note.strip_prefix("(showing the first 2; use --limit 0 for all, or resume with --token ");
     let token = token.and_then(|token| token.strip_suffix(')')).expect(&note);
     assert_eq!(node.ok(&["scan", "--token", token]), "k3\t3");
 

@@ -34,7 +34,10 @@ fn process_verify_reports_the_diverged_replica_and_a_remedy() {
     assert_eq!((code, &errors[..]), (0, ""));
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 3, "{text}");
-    assert_eq!(lines[0], "shard   entry       keys       size  hash              replicas");
+    assert_eq!(
+        Vec::from_iter(lines[0].split_whitespace()),
+        ["shard", "entry", "keys", "size", "hash", "replicas"]
+    );
     for (line, begins) in lines[1..].iter().zip(["s0 ", "s1 "]) {
         assert!(line.starts_with(begins) && line.ends_with("  n1 n2 n3"), "{line}");
     }
@@ -47,7 +50,8 @@ fn process_verify_reports_the_diverged_replica_and_a_remedy() {
         assert_eq!(replica["hash"], one["majority"]);
         assert_eq!((&replica["differs"], &replica["error"]), (&Json::Bool(false), &Json::Null));
     }
-    let refused = (4, String::new(), "aspen: there is no shard 2: the cluster has 2".to_string());
+    let refused =
+        (4, String::new(), "aspen: shard 2 does not exist; the cluster has 2 shards".to_string());
     assert_eq!(run(&dir, &["cluster", "verify", "2"]), refused);
     server.interrupt();
 
@@ -94,7 +98,7 @@ fn process_verify_names_a_node_that_is_down() {
     let (code, text, errors) = run(first, &["--timeout", "20", "cluster", "verify"]);
     assert!(code == 3 && text.ends_with("  n1 n2"), "{text}{errors}");
     assert!(
-        errors.starts_with("aspen: s0 on n3 is not verified: node is unreachable: "),
+        errors.starts_with("aspen: s0 on n3 could not be verified: node is unreachable: "),
         "{errors}"
     );
 }

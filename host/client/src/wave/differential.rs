@@ -10,7 +10,7 @@ use proptest::sample::{Index, select};
 use wasm_wave::value::{Type as WaveType, Value};
 use wasm_wave::wasm::WasmValue;
 
-use super::tests::{any_type, any_val, boxed, field};
+use super::tests::{any_type, any_val, boxed};
 use super::{parse_wave, print};
 
 /// Fragments that an edit inserts: punctuation, escapes, keywords and whitespace.
@@ -149,8 +149,8 @@ proptest! {
                 Ok(val) => prop_assert_eq!(val, want, "{}", text),
                 Err(error) => {
                     let error = error.to_string();
-                    let overflows = error.contains("expected f32") || error.contains("expected f64");
-prop_assert!(overflows && print(&want).contains("inf"), "{}: {}", text, error);
+                    let float = error.contains("expected f32") || error.contains("expected f64");
+prop_assert!(float && print(&want).contains("inf"), "{}: {}", text, error);
                 }
             }
         }

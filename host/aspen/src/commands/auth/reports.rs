@@ -13,10 +13,10 @@ use crate::commands::connect::answers;
 use crate::commands::quota;
 use crate::commands::values::now;
 use crate::failure::Failure;
-use crate::print::{emit, say, time};
+use crate::print::{Table, emit, print_line, time};
 
 /// Returns the access list; only administrators see all of it.
-pub async fn whole_list(client: &Client) -> Result<AccessList, Failure> {
+pub async fn full_list(client: &Client) -> Result<AccessList, Failure> {
     let (epoch, list) = client.admin().access().await?;
     if epoch == 0 || list.is_whole() {
         return Ok(list);
@@ -38,37 +38,37 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
             })
         };
         let principals: Vec<Json> = list.principals.iter().map(principal).collect();
-        return say(
-            &json!({ "epoch": epoch, "roles": list.roles, "principals": principals, "key_scopes": list.key_scopes }).to_string()
+        return print_line(
+            &json!({
+                "epoch": epoch, "roles": list.roles, "principals": principals,
+                "key_scopes": list.key_scopes,
+            })
+            .to_string(),
         );
     }
     if epoch == 0 {
-        say("every ticket of this cluster may do everything")?;
-        return say(
-            "the first `aspen auth role NAME PERMISSION...` or `aspen auth add` begins an \
-             access list",
+        print_line("access control is disabled: all tickets have full access")?;
+        return print_line(
+            "to enable it, run `aspen auth role NAME PERMISSION...` or `aspen auth add`",
         );
     }
-    let width = list.roles.keys().chain(list.principals.keys()).map(|name| name.as_str().len());
-    let width = width.max().unwrap_or(0).max("principal".len());
-    say(&format!("{:<width$}  permissions", "role"))?;
-    for (role, permissions) in &list.roles {
-        say(&format!("{:<width$}  {}", role.as_str(), spaced(permissions)))?;
-    }
-    say(&format!("\n{:<width$}  {:<20}  roles", "principal", "until"))?;
+    let mut table = Table::new("role, permissions");
+    list.roles.iter().for_each(|(role, permissions)| table.row(&[role, &spaced(permissions)]));
+    table.print()?;
+    let mut table = Table::new("principal, expires, roles");
     for (name, Principal { roles, until, budget, previous, .. }) in &list.principals {
         let until = until.map_or_else(|| "-".into(), time);
         let budget = budget.map_or_else(String::new, |units| format!("  ({units} units/s)"));
         let previous = previous.filter(|it| it.until > now());
         let old =
             previous.map_or_else(String::new, |it| format!("  (old key until {})", time(it.until)));
-        say(&format!("{:<width$}  {until:<20}  {}{budget}{old}", name.as_str(), spaced(roles)))?;
+        table.row(&[name, &until, &format!("{}{budget}{old}", spaced(roles))]);
     }
+    print_line(&format!("\n{table}"))?;
     if !list.key_scopes.is_empty() {
-        say(&format!("\n{:<width$}  keys that its functions may touch", "component"))?;
-    }
-    for (names, keys) in &list.key_scopes {
-        say(&format!("{:<width$}  {}", names.to_string(), spaced(keys)))?;
+        let mut table = Table::new("alias, key scope");
+        list.key_scopes.iter().for_each(|(aliases, keys)| table.row(&[aliases, &spaced(keys)]));
+        print_line(&format!("\n{table}"))?;
     }
     Ok(())
 }
@@ -79,17 +79,17 @@ fn spaced(all: &[impl ToString]) -> String {
 
 /// Prints the principals that have a permission.
 pub async fn who(client: &Client, permission: &Permission, as_json: bool) -> Result<(), Failure> {
-    let list = whole_list(client).await?;
+    let list = full_list(client).await?;
     if list == AccessList::default() && !as_json {
-        return say("every ticket of this cluster: there is no access list");
+        return print_line("access control is disabled: all tickets have this permission");
     }
     let mut names: Vec<&Name> =
         list.holders(permission, now()).into_iter().map(|(name, _)| name).collect();
     names.dedup();
     if as_json {
-        return say(&json!({ "permission": permission, "principals": names }).to_string());
+        return print_line(&json!({ "permission": permission, "principals": names }).to_string());
     }
-    names.iter().try_for_each(|name| say(name.as_str()))
+    names.iter().try_for_each(|name| print_line(name.as_str()))
 }
 
 /// Prints budget usage. Text output also includes quota usage.
@@ -98,7 +98,7 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
     let mut all: BTreeMap<String, [u64; 4]> = BTreeMap::new();
     for (node, used) in answers(client.admin().usage().await)? {
         match used {
-            Err(error) => eprintln!("aspen: warning: {} does not answer: {error}", node.addr),
+            Err(error) => eprintln!("aspen: warning: {} is unreachable: {error}", node.addr),
             Ok(used) => used.iter().for_each(|used| {
                 let name =
                     list.find(used.key).map_or_else(|| used.key.to_string(), Name::to_string);
@@ -110,24 +110,26 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
     }
     let budgets = budgets(client).await;
     if as_json {
-        let row = |(name, [requests, units, denied, over]): (&String, &[u64; 4])| json!({ "principal": name, "requests": requests, "units": units, "denied": denied, "over_budget": over });
+        let row = |(name, [requests, units, denied, over]): (&String, &[u64; 4])| {
+            json!({
+                "principal": name, "requests": requests, "units": units,
+                "denied": denied, "over_budget": over,
+            })
+        };
         let rows = all.iter().map(row).chain(budgets.iter().map(|used| json!(used)));
-        return say(&Json::from_iter(rows).to_string());
+        return print_line(&Json::from_iter(rows).to_string());
     }
-    let width = all.keys().map(String::len).max().unwrap_or(0).max("principal".len());
-    say(&format!(
-        "{:<width$}  {:>10}  {:>10}  {:>8}  {:>11}",
-        "principal", "requests", "units", "denied", "over budget"
-    ))?;
-    all.iter().try_for_each(|(name, [requests, units, denied, over])| {
-        say(&format!("{name:<width$}  {requests:>10}  {units:>10}  {denied:>8}  {over:>11}"))
-    })?;
+    let mut table = Table::new("principal, >requests, >units, >denied, >over budget");
+    for (name, [requests, units, denied, over]) in &all {
+        table.row(&[name, requests, units, denied, over]);
+    }
+    table.print()?;
     let quotas = client.admin().quotas().await?;
     if !quotas.is_empty() || !budgets.is_empty() {
-        say("")?;
+        print_line("")?;
     }
     for BudgetUsage { prefix, budget, requests, units, over_budget } in budgets {
-        say(&format!(
+        print_line(&format!(
             "{prefix}  budget {budget}: {requests} requests, {units} units, {over_budget} over \
              budget"
         ))?;
@@ -153,7 +155,7 @@ async fn budgets(client: &Client) -> Vec<BudgetUsage> {
 
 /// Prints the access list's retained changes.
 pub async fn log(client: &Client, as_json: bool) -> Result<(), Failure> {
-    for event in &whole_list(client).await?.events {
+    for event in &full_list(client).await?.events {
         let AccessEvent { time: at, by, what } = event;
         let json = json!({ "time_ms": at.get(), "by": by, "what": what });
         emit(as_json, &format!("{}  by {by}: {what}", time(*at)), &json)?;

@@ -25,62 +25,56 @@ use serde_json::json;
 
 use self::holdings::{holdings, owner, release};
 use self::keys::{complete, new_key, rescue, ticket};
-use self::reports::{list, log, usage, who, whole_list};
+use self::reports::{full_list, list, log, usage, who};
 use crate::commands::values::{Limit, duration, limit, name};
 use crate::commands::{audit, quota};
 use crate::failure::Failure;
-use crate::print::{emit, say};
+use crate::print::{emit, print_line};
 
-const ACCESS_HELP: &str = "\
+const AUTH_HELP: &str = "\
 Permissions:
-  call:shop:sell      call this function; it reads and writes for its caller, who needs no \
-    permission on keys
-  query:shop:stock    run this function as a query; dry-run:shop:sell allows dry runs and \
-    historical queries
-  read:orders/*       get, scan and watch these keys, now and in the past (*: all that begin so)
-  write:orders/*      set and remove them
-  deploy:shop         upload components under this name, read their logs, schedule calls; they \
-    touch only the
-                      keys of their deployer, unless `scope` gives the name a key scope
-  observe, backup     see the state of nodes; read everything that a backup has
-  sign:shop           sign components for this name; while a role has this, the name takes no \
-    unsigned component
-  join                let one node into the cluster: see `invite`
-  admin               everything but sign
-  Without its last part a permission is about all: `call:shop`, `read`.
+  call:shop:sell     Call this function; the caller needs no permissions on its keys
+  query:shop:stock   Run this function as a query
+  dry-run:shop:sell  Run this function as a dry run or a historical query
+  read:orders/*      Get, scan and watch keys with this prefix, including their history
+  write:orders/*     Put and delete keys with this prefix
+  deploy:shop        Upload components to this alias, read their logs and schedule calls
+  sign:shop          Sign components for this alias, which then rejects unsigned ones
+  observe            Read node status and metrics
+  backup             Read all data that a backup contains
+  join               Add one node to the cluster; see `invite`
+  admin              All permissions except sign
+Omit the last part to match everything, as in `call:shop` or `read`.
+Functions can access only their deployer's keys, unless the alias has a key scope.
 
 Examples:
-  aspen auth role till call:shop:sell 'read:catalog/*'       make a role, or change it
-  aspen auth add till-1 --role till --ticket till-1.ticket   make a principal with this role, \
-    and its ticket
-  aspen auth scope shop 'shop/*' 'catalog/*'                 functions of `shop` touch no other \
-    keys
-  aspen auth budget 'reports/*' 200                          each node does 200 units a second \
-    for these keys
-  aspen auth invite n4 --ticket n4.ticket                    a ticket for one `aspen node --join`
-  aspen auth who write:catalog/7                             who may do this?
-  aspen auth rotate till-1 --ticket new.ticket               a new key; the old one is valid for \
-    a day
-  aspen auth holdings                                        sessions, leases and schedules of \
-    each principal
-  aspen auth remove till-1                                   no node serves it when the command \
-    ends";
+  # Create a role, and a principal that has it
+  aspen auth role till call:shop:sell 'read:catalog/*'
+  aspen auth add till-1 --role till --ticket till-1.ticket
+  # Restrict an alias to two key prefixes
+  aspen auth scope shop 'shop/*' 'catalog/*'
+  # Limit a prefix to 200 work units per second on each node
+  aspen auth budget 'reports/*' 200
+  # Create a single-use ticket for `aspen node --join`
+  aspen auth invite n4 --ticket n4.ticket
+  # Issue a new key; the old one remains valid for a day
+  aspen auth rotate till-1 --ticket new.ticket";
 
 /// `aspen auth`
 #[derive(Debug, Args)]
-#[command(after_help = ACCESS_HELP)]
-pub struct Access {
+#[command(after_help = AUTH_HELP)]
+pub struct Auth {
     /// Print as JSON.
     #[arg(long, global = true)]
     pub json: bool,
     /// The action; by default, roles and principals are listed.
     #[command(subcommand)]
-    pub command: Option<AccessCommand>,
+    pub command: Option<AuthCommand>,
 }
 
 /// An action on the access list.
 #[derive(Debug, Subcommand)]
-pub enum AccessCommand {
+pub enum AuthCommand {
     /// Create a role, or replace its permissions.
     Role {
         /// The name of a new or existing role.
@@ -117,7 +111,7 @@ pub enum AccessCommand {
     },
     /// Create and print a ticket that only allows one node to join.
     Invite {
-        /// The principal of the ticket, such as the name of the machine.
+        /// A name for the ticket's principal, such as the host name.
         #[arg(value_parser = name)]
         principal: Name,
         /// How long the node has to join.
@@ -149,9 +143,9 @@ pub enum AccessCommand {
         #[arg(value_parser = name)]
         principal: Name,
     },
-    /// Give a principal a new key under the same name; prints its ticket.
+    /// Issue a new key for a principal and print its ticket.
     Rotate(Rotate),
-    /// Print the shared resources that each principal holds, on the shard where it holds most.
+    /// Show each principal's highest per-shard usage of shared resources.
     Holdings,
     /// Release a principal's sessions, read views, schedules and unfinished uploads.
     Release {
@@ -190,7 +184,7 @@ pub enum AccessCommand {
     Quota(quota::Quota),
     /// Print the audit log of cluster changes and denied requests.
     Audit(audit::Audit),
-    /// Print the principals that have a permission. The tickets of nodes are not listed: they
+    /// Print the principals that have a permission. Node tickets are omitted; they always
     /// have `admin`.
     Who {
         /// The permission, such as `write:catalog/7` or `call:shop:sell`.
@@ -238,7 +232,7 @@ pub struct Rotate {
     /// Write the ticket to this new file, which only its owner can read, instead of printing it.
     #[arg(long, value_name = "FILE")]
     pub ticket: Option<PathBuf>,
-    /// The new public key of a client that keeps its secret, as for `add`.
+    /// Use this public key from `new-key` instead of generating a key pair.
     #[arg(long)]
     pub key: Option<PeerId>,
 }
@@ -258,16 +252,16 @@ pub struct Limits {
 
 fn units(text: &str) -> Result<u32, String> {
     let units = text.parse().ok().filter(|units| *units > 0);
-    units.ok_or_else(|| "a number from 1 to 4294967295".into())
+    units.ok_or_else(|| "expected a number from 1 to 4294967295".into())
 }
 
-impl Access {
+impl Auth {
     /// Runs an action that needs no cluster; returns `None` for all others.
     pub fn run_offline(&self) -> Option<Result<(), Failure>> {
         let (field, made) = match self.command.as_ref()? {
-            AccessCommand::NewKey { file } => ("key", new_key(file)),
-            AccessCommand::Complete { ticket, key_file } => ("ticket", complete(ticket, key_file)),
-            AccessCommand::Rescue { data } => ("ticket", rescue(data)),
+            AuthCommand::NewKey { file } => ("key", new_key(file)),
+            AuthCommand::Complete { ticket, key_file } => ("ticket", complete(ticket, key_file)),
+            AuthCommand::Rescue { data } => ("ticket", rescue(data)),
             _ => return None,
         };
         Some(made.and_then(|text| emit(self.json, &text, &json!({ field: text }))))
@@ -275,77 +269,75 @@ impl Access {
 }
 
 /// Runs `aspen auth`.
-pub async fn run(
-    client: &Client,
-    options: &Access,
-    limit: Option<Duration>,
-) -> Result<(), Failure> {
+pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Result<(), Failure> {
+    use AuthCommand as Action;
     let Some(command) = &options.command else { return list(client, options.json).await };
     let json = options.json;
-    let change = async |client, wanted: AccessChange| {
-        let text = wanted.to_string();
-        let silent = change(client, wanted).await?;
-        if json { say(&json!({ "change": text, "silent": silent }).to_string()) } else { Ok(()) }
-    };
+    let change = |client, wanted| change_and_report(client, wanted, json);
     match command {
-        AccessCommand::Role { role, permissions } => {
+        Action::Role { role, permissions } => {
             let (role, permissions) = (role.clone(), permissions.clone());
             change(client, AccessChange::SetRole { role, permissions }).await
         }
-        AccessCommand::RemoveRole { role } => {
-            let list = whole_list(client).await?;
-            must_exist("role", role, list.roles.contains_key(role))?;
+        Action::RemoveRole { role } => {
+            must_exist("role", role, full_list(client).await?.roles.contains_key(role))?;
             change(client, AccessChange::RemoveRole { role: role.clone() }).await
         }
-        AccessCommand::Add { principal, roles, limits, ticket, key } => {
-            let secret = if key.is_none() { Some(Secret::generate()) } else { None };
+        Action::Add { principal, roles, limits, ticket, key } => {
+            let secret = key.is_none().then(Secret::generate);
             let key = key.or_else(|| secret.as_ref().map(Secret::public));
             let principal = set_principal(principal, roles, limits, key);
             add(client, principal, secret, ticket.as_deref(), json).await
         }
-        AccessCommand::Invite { principal, expires, node_key, ticket } => {
+        Action::Invite { principal, expires, node_key, ticket } => {
             let (principal, secret) = invitation(client, principal, *expires, *node_key).await?;
             add(client, principal, Some(secret), ticket.as_deref(), json).await
         }
-        AccessCommand::Change { roles, limits: Limits { expires: None, budget: None }, .. }
+        Action::Change { roles, limits: Limits { expires: None, budget: None }, .. }
             if roles.is_empty() =>
         {
-            let message = "nothing to change: give --role, --expires or --budget".into();
+            let message = "nothing to change: specify --role, --expires or --budget".into();
             Err(Failure::Usage { message })
         }
-        AccessCommand::Change { principal, roles, limits } => {
+        Action::Change { principal, roles, limits } => {
             change(client, set_principal(principal, roles, limits, None)).await
         }
-        AccessCommand::Remove { principal } => {
-            let list = whole_list(client).await?;
+        Action::Remove { principal } => {
+            let list = full_list(client).await?;
             must_exist("principal", principal, list.principals.contains_key(principal))?;
             change(client, AccessChange::RemovePrincipal { principal: principal.clone() }).await
         }
-        AccessCommand::Scope { names, keys, everything } => {
+        Action::Scope { names, keys, everything } => {
             if *everything {
-                let list = whole_list(client).await?;
-                must_exist("key scope of", names, list.key_scopes.contains_key(names))?;
+                let list = full_list(client).await?;
+                must_exist("key scope for", names, list.key_scopes.contains_key(names))?;
             }
             let (names, keys) = (names.clone(), keys.clone());
             change(client, AccessChange::SetKeyScope { names, keys }).await
         }
-        AccessCommand::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
-        AccessCommand::Rotate(options) => rotate(client, options, json).await,
-        AccessCommand::Quota(options) => quota::run(client, options).await,
-        AccessCommand::Audit(options) => audit::run(client, options, limit).await,
-        AccessCommand::Holdings => holdings(client, json).await,
-        AccessCommand::Release { principal, leases } => {
-            release(client, *principal, *leases, json).await
-        }
-        AccessCommand::Who { permission } => who(client, permission, json).await,
-        AccessCommand::Usage => usage(client, json).await,
-        AccessCommand::Log => log(client, json).await,
-        AccessCommand::NewKey { .. }
-        | AccessCommand::Complete { .. }
-        | AccessCommand::Rescue { .. } => {
-            Err(Failure::Usage { message: "this command needs no cluster".into() })
+        Action::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
+        Action::Rotate(options) => rotate(client, options, json).await,
+        Action::Quota(options) => quota::run(client, options).await,
+        Action::Audit(options) => audit::run(client, options, limit).await,
+        Action::Holdings => holdings(client, json).await,
+        Action::Release { principal, leases } => release(client, *principal, *leases, json).await,
+        Action::Who { permission } => who(client, permission, json).await,
+        Action::Usage => usage(client, json).await,
+        Action::Log => log(client, json).await,
+        Action::NewKey { .. } | Action::Complete { .. } | Action::Rescue { .. } => {
+            Err(Failure::Usage { message: "this command runs offline".into() })
         }
     }
+}
+
+async fn change_and_report(
+    client: &Client,
+    wanted: AccessChange,
+    json: bool,
+) -> Result<(), Failure> {
+    let text = wanted.to_string();
+    let silent = change(client, wanted).await?;
+    if json { print_line(&json!({ "change": text, "silent": silent }).to_string()) } else { Ok(()) }
 }
 
 async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), Failure> {
@@ -353,10 +345,10 @@ async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), 
     let rotation =
         |key, overlap_ms| AccessChange::RotateKey { principal: principal.clone(), key, overlap_ms };
     if *finish {
-        let present = whole_list(client).await?.principals.remove(principal).map(|it| it.key);
+        let present = full_list(client).await?.principals.remove(principal).map(|it| it.key);
         must_exist("principal", principal, present.is_some())?;
         let silent = change(client, rotation(present.unwrap_or(Caller::LOCAL), 0)).await?;
-        let text = format!("{principal} has one valid key");
+        let text = format!("key rotation for {principal} is complete");
         return emit(as_json, &text, &json!({ "change": text, "silent": silent }));
     }
     let secret = Secret::generate();
@@ -373,7 +365,7 @@ async fn budget(
 ) -> Result<(), Failure> {
     client.admin().set_budget(prefix, units.and_then(NonZeroU32::new)).await?;
     if as_json {
-        say(&json!({ "prefix": prefix.to_prefix(), "budget": units }).to_string())
+        print_line(&json!({ "prefix": prefix.to_prefix(), "budget": units }).to_string())
     } else {
         Ok(())
     }
@@ -398,10 +390,11 @@ async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Fai
     let role = name(&role).map_err(|message| Failure::Usage { message })?;
     let permissions =
         vec![Permission::Join(key.map_or(Pattern::all(), |key| Pattern::of_name(&key)))];
-    match whole_list(client).await?.roles.get(&role) {
+    match full_list(client).await?.roles.get(&role) {
         Some(held) if *held == permissions => {}
         Some(_) => {
-            let message = format!("role {role} has other permissions: remove the role first");
+            let message =
+                format!("role {role} already exists with different permissions: remove it first");
             return Err(Failure::Refused { message });
         }
         None => {
@@ -412,7 +405,7 @@ async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Fai
 }
 
 fn must_exist(what: &str, name: &impl Display, exists: bool) -> Result<(), Failure> {
-    let message = format!("not found: {what} {name}");
+    let message = format!("{what} {name} does not exist");
     if exists { Ok(()) } else { Err(Failure::NotFound { message }) }
 }
 
@@ -438,8 +431,8 @@ async fn change(client: &Client, change: AccessChange) -> Result<Vec<NodeId>, Fa
     let silent: Vec<NodeId> = client.admin().change_access(change).await?;
     for node in &silent {
         eprintln!(
-            "aspen: warning: {node} does not answer; it serves no client before it has heard of \
-             the change"
+            "aspen: warning: {node} is unreachable; it will not serve clients until it has \
+             applied the change"
         );
     }
     Ok(silent)
@@ -454,12 +447,15 @@ async fn add(
     as_json: bool,
 ) -> Result<(), Failure> {
     if let Some(file) = file.filter(|file| file.exists()) {
-        let message = format!("{} exists: remove it, or name another file", file.display());
+        let message =
+            format!("{} already exists: remove it or choose a different file", file.display());
         return Err(Failure::Refused { message });
     }
     if let Some(directory) = file.map(directory_of).filter(|directory| !directory.is_dir()) {
-        let message =
-            format!("{} is not a directory: make it, or name another file", directory.display());
+        let message = format!(
+            "{} is not a directory: create it or choose a different path",
+            directory.display()
+        );
         return Err(Failure::Refused { message });
     }
     // Do this first: a failure after the change would lose the only copy of the secret.
@@ -472,8 +468,12 @@ async fn add(
     let Some(file) = file else { return print() };
     if let Err(error) = replace_file(file, format!("{ticket}\n").as_bytes()) {
         // This is the only copy of the secret.
-        eprintln!("aspen: warning: {error}; the ticket is printed instead");
+        eprintln!("aspen: warning: {error}; printing the ticket instead");
         return print();
     }
-    if as_json { say(&json!({ "file": file.to_string_lossy() }).to_string()) } else { Ok(()) }
+    if as_json {
+        print_line(&json!({ "file": file.to_string_lossy() }).to_string())
+    } else {
+        Ok(())
+    }
 }

@@ -24,7 +24,7 @@ pub fn ticket(
 /// Generates a secret key in a new file and returns the public key.
 pub fn new_key(file: &Path) -> Result<String, Failure> {
     if file.exists() {
-        let message = format!("{} exists: a key is never replaced", file.display());
+        let message = format!("{} already exists; refusing to overwrite it", file.display());
         return Err(Failure::Refused { message });
     }
     // If the directory cannot be created, the write below fails.
@@ -39,7 +39,7 @@ pub fn complete(text: &str, key_file: &Path) -> Result<String, Failure> {
     let secret = read_secret(key_file)?;
     let without = read_ticket(text)?;
     if without.secret().is_some() {
-        let message = "this ticket has a secret already: use it as it is".into();
+        let message = "the ticket already contains a secret key and is ready to use".into();
         return Err(Failure::Refused { message });
     }
     ticket(without.cluster(), without.nodes().to_vec(), Some(secret))
@@ -58,8 +58,6 @@ pub fn rescue(data: &Path) -> Result<String, Failure> {
     let (mut identity, secret) = (directory.identity().map_err(refused)?, Secret::generate());
     identity.rescuer = Some(secret.public());
     directory.save(&identity).map_err(refused)?;
-    eprintln!(
-        "start the node: it takes this ticket as an administrator's until it starts once more"
-    );
+    eprintln!("start the node now; this ticket grants administrator access until the next restart");
     ticket(identity.cluster, vec![identity.address], Some(secret))
 }

@@ -1,15 +1,16 @@
 //! `aspen auth holdings` and `aspen auth release`: the shared resources of each principal.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use aspen_client::{Client, Holdings, Owner};
 use serde_json::{Map, Value as Json, json};
 
-use super::reports::whole_list;
+use super::reports::full_list;
 use crate::commands::connect::answers;
 use crate::commands::values::name;
 use crate::failure::Failure;
-use crate::print::say;
+use crate::print::{Table, print_line};
 
 const COLUMNS: [&str; 9] = [
     "sessions",
@@ -33,7 +34,7 @@ pub fn owner(text: &str) -> Result<Owner, String> {
 
 /// Prints the most that each principal holds on one shard or node, since shares apply to each.
 pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let list = whole_list(client).await?;
+    let list = full_list(client).await?;
     let label =
         |owner: Owner| match list.principals.iter().find(|(name, _)| Owner::of(name) == owner) {
             Some((name, principal)) if !list.grant(principal).is_admin() => name.to_string(),
@@ -41,7 +42,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
             _ => "(administrators)".into(),
         };
     let mut rows: BTreeMap<String, [u64; COLUMNS.len()]> = BTreeMap::new();
-    let mut note = |owner, counts: [u64; COLUMNS.len()]| {
+    let mut record = |owner, counts: [u64; COLUMNS.len()]| {
         let row = rows.entry(label(owner)).or_default();
         row.iter_mut().zip(counts).for_each(|(most, count)| *most = count.max(*most));
     };
@@ -56,7 +57,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
             prepares,
             views,
         } = held;
-        note(
+        record(
             owner,
             [sessions, session_bytes, leases, schedules, names, uploads, prepares, views, 0],
         );
@@ -66,7 +67,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
         .flat_map(|(_, it)| it.unwrap_or_default());
     for used in usage.filter(|used| used.connections > 0) {
         let owner = list.find(used.key).map_or(Owner::ADMIN, Owner::of);
-        note(owner, [0, 0, 0, 0, 0, 0, 0, 0, used.connections]);
+        record(owner, [0, 0, 0, 0, 0, 0, 0, 0, used.connections]);
     }
     if as_json {
         let row = |(principal, counts): (String, [u64; COLUMNS.len()])| {
@@ -76,15 +77,15 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
                 .map(|(column, count)| (column.to_string(), json!(count)));
             Json::Object(Map::from_iter(counts.chain([("principal".into(), json!(principal))])))
         };
-        return say(&Json::from_iter(rows.into_iter().map(row)).to_string());
+        return print_line(&Json::from_iter(rows.into_iter().map(row)).to_string());
     }
-    let width = rows.keys().map(String::len).max().unwrap_or(0).max("principal".len());
-    say(&format!("{:<width$}  {}", "principal", COLUMNS.join("  ")))?;
-    rows.iter().try_for_each(|(principal, counts)| {
-        let cells =
-            COLUMNS.iter().zip(counts).map(|(column, count)| format!("{count:>0$}", column.len()));
-        say(&format!("{principal:<width$}  {}", cells.collect::<Vec<_>>().join("  ")))
-    })
+    let mut table = Table::new(&format!("principal, >{}", COLUMNS.join(", >")));
+    for (principal, counts) in &rows {
+        let mut cells: Vec<&dyn Display> = vec![principal];
+        cells.extend(counts.iter().map(|count| count as &dyn Display));
+        table.row(&cells);
+    }
+    table.print()
 }
 
 /// Releases the resources of an owner, and prints how many there were on all shards together.
@@ -97,9 +98,9 @@ pub async fn release(
     let held =
         client.admin().holdings().await?.into_iter().flatten().filter(|(of, _)| *of == owner);
     let held: Vec<Holdings> = held.map(|(_, held)| held).collect();
-    let is_known = whole_list(client).await?.principals.keys().any(|name| Owner::of(name) == owner);
+    let is_known = full_list(client).await?.principals.keys().any(|name| Owner::of(name) == owner);
     if held.is_empty() && !is_known {
-        let message = "not found: no such principal, and it holds nothing".into();
+        let message = "principal does not exist and holds no resources".into();
         return Err(Failure::NotFound { message });
     }
     client.admin().release(owner, leases).await?;
@@ -112,14 +113,14 @@ pub async fn release(
             "sessions": sessions, "views": views, "schedules": schedules, "uploads": uploads,
             "leases": ended, "leases_kept": kept,
         });
-        return say(&released.to_string());
+        return print_line(&released.to_string());
     }
-    say(&format!(
+    print_line(&format!(
         "released {sessions} sessions, {views} views, {schedules} schedules, {uploads} uploads and \
          {ended} leases"
     ))?;
     if kept > 0 {
-        eprintln!("aspen: {kept} leases stay; --leases ends them and deletes their keys");
+        eprintln!("aspen: {kept} leases remain; use --leases to revoke them and delete their keys");
     }
     Ok(())
 }
