@@ -1,4 +1,4 @@
-//! The output of `aspen client-gen`: the modules of `aspen_tests::typed`, and clear errors.
+//! The output of `aspen function client-gen`: generated modules and errors.
 
 #![cfg(not(madsim))]
 
@@ -30,7 +30,8 @@ fn client_gen_writes_what_is_checked_in() {
         let written = from_path(&wit(example), &Options::default()).unwrap();
         assert!(
             written == checked_in,
-            "run: aspen client-gen examples/{example}/wit --out tests/src/typed/{example}.rs"
+            "run: aspen function client-gen examples/{example}/wit \
+             --out tests/src/typed/{example}.rs"
         );
     };
     check("bank", include_str!("../src/typed/bank.rs"));
