@@ -1,6 +1,6 @@
 #!/bin/sh
-# Puts the packages together as pip and npm install them, but with libraries that cargo has built already: for tests and
-# benchmarks. assemble.sh LIBRARIES TO makes TO/aspen for Python, and TO/node_modules/aspen for Node.js.
+# Assembles the packages from libraries that Cargo has already built, for tests and benchmarks.
+# `assemble.sh LIBRARIES OUT` creates OUT/aspen for Python and OUT/node_modules/aspen for Node.js.
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -9,5 +9,6 @@ node=$2/node_modules/aspen
 mkdir -p "$python" "$node"
 cp "$here"/python/python/aspen/*.py "$here"/python/python/aspen/py.typed "$python"
 cp "$1/lib_aspen.so" "$python/_aspen.abi3.so"
-cp -r "$here/nodejs/package.json" "$here/nodejs/lib" "$here/nodejs/types" "$here/nodejs/tests" "$node"
+cp -r "$here/nodejs/package.json" "$here/nodejs/lib" "$here/nodejs/types" \
+    "$here/nodejs/tests" "$node"
 cp "$1/libaspen_javascript.so" "$node/lib/aspen.node"

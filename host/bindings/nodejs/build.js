@@ -1,4 +1,4 @@
-// Builds the Rust half of the package with cargo: `npm install` runs this.
+// Builds the native module with Cargo. Run by `npm install`.
 import { spawnSync } from 'node:child_process';
 import { copyFileSync, existsSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
@@ -7,17 +7,21 @@ import { fileURLToPath } from 'node:url';
 const directory = dirname(fileURLToPath(import.meta.url));
 const repository = resolve(directory, '../../..');
 if (!existsSync(join(repository, 'Cargo.lock'))) {
-  fail('the package is built inside of a clone of Aspen: npm install CLONE/host/bindings/nodejs');
+  fail('install from a clone of the repository: npm install CLONE/host/bindings/nodejs');
 }
 
 const args = ['build', '--release', '--package', 'aspen-javascript'];
 const built = spawnSync('cargo', args, { cwd: repository, stdio: 'inherit' });
-if (built.error) fail(`cargo does not run (${built.error.message}): install Rust from https://rustup.rs`);
+if (built.error)
+  fail(`cannot run cargo (${built.error.message}); install Rust from https://rustup.rs`);
 if (built.status !== 0) process.exit(built.status ?? 1);
 
 const libraries = { darwin: 'libaspen_javascript.dylib', win32: 'aspen_javascript.dll' };
 const target = resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target');
-copyFileSync(join(target, 'release', libraries[process.platform] ?? 'libaspen_javascript.so'), join(directory, 'lib/aspen.node'));
+copyFileSync(
+  join(target, 'release', libraries[process.platform] ?? 'libaspen_javascript.so'),
+  join(directory, 'lib/aspen.node'),
+);
 
 function fail(message) {
   console.error(`aspen: ${message}`);

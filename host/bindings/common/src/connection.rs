@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use aspen_client::{Client, Options, Ticket};
-use aspen_node::Embedded;
+use aspen_client::{Client, Error, ErrorKind, Options, Ticket};
+use aspen_core::error_text::text_of;
+use aspen_node::{Embedded, NodeError};
 use tokio_real::runtime::Handle;
 use tokio_real::spawn;
 use tokio_real::sync::{Mutex, watch};
 
-use crate::failure::Failure;
+use crate::arguments::{invalid, milliseconds};
 
 /// A client and its embedded store, if any, which closes with it.
 pub struct Connection {
@@ -19,43 +19,40 @@ pub struct Connection {
     store: Arc<Mutex<Option<Embedded>>>,
     is_closed: watch::Sender<bool>,
     /// The runtime that shuts down a store that was never closed.
-    threads: Handle,
+    runtime: Handle,
 }
 
 impl Connection {
     fn new(client: Client, store: Option<Embedded>) -> Connection {
         let (store, is_closed) = (Arc::new(Mutex::new(store)), watch::Sender::default());
-        Connection { client, store, is_closed, threads: Handle::current() }
+        Connection { client, store, is_closed, runtime: Handle::current() }
     }
 
-    /// Connects with a ticket string. `limit` is the operation timeout, including retries; the
-    /// default is 30 s.
-    pub async fn connect(ticket: &str, limit: Option<Duration>) -> Result<Connection, Failure> {
-        let ticket = ticket.trim().parse::<Ticket>();
-        let ticket = ticket.map_err(|error| Failure::invalid(format!("bad ticket: {error}")))?;
-        let usual = Options::default();
-        let limit = limit.unwrap_or(usual.timeout);
-        if limit.is_zero() {
-            return Err(Failure::invalid("the timeout is 0; it must be positive"));
+    /// Connects with a ticket string. The timeout covers an operation and all its retries.
+    pub async fn connect(ticket: &str, timeout_ms: Option<f64>) -> Result<Connection, Error> {
+        let ticket = ticket.trim().parse::<Ticket>()?;
+        let mut options = Options::default();
+        options.timeout = timeout_ms.map_or(Ok(options.timeout), milliseconds)?;
+        if options.timeout.is_zero() {
+            return Err(invalid("the timeout must be positive"));
         }
-        let options =
-            Options::default().timeout(limit).attempt_timeout(limit.min(usual.attempt_timeout));
+        options.attempt_timeout = options.attempt_timeout.min(options.timeout);
         let client = Client::connect_with(&ticket, options).await?;
         Ok(Connection::new(client, None))
     }
 
     /// Opens the store in a directory, creating it with `shards` shards if necessary.
-    pub async fn open(directory: PathBuf, shards: u16) -> Result<Connection, Failure> {
+    pub async fn open(directory: PathBuf, shards: u16) -> Result<Connection, Error> {
         // Use an absolute path, since the working directory may change. An empty path is rejected.
         let directory = std::path::absolute(directory);
         let directory =
-            directory.map_err(|error| Failure::invalid(format!("no directory: {error}")))?;
+            directory.map_err(|error| invalid(format!("invalid directory: {error}")))?;
         // Use a separate task, so that the store is closed after opening if the caller cancels.
         let opened = spawn(async move {
-            let store = aspen_node::open_sharded(directory, shards).await?;
+            let store = aspen_node::open_sharded(directory, shards).await.map_err(open_error)?;
             Ok(Connection::new(store.client(), Some(store)))
         });
-        opened.await.map_err(|error| Failure::new("OpenError", error.to_string()))?
+        opened.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
     }
 
     /// Returns the client.
@@ -90,7 +87,14 @@ impl Drop for Connection {
     fn drop(&mut self) {
         // If the lock is held, `close` is already shutting the store down.
         if let Some(store) = self.store.try_lock().ok().and_then(|mut store| store.take()) {
-            self.threads.spawn(store.close());
+            self.runtime.spawn(store.close());
         }
+    }
+}
+
+fn open_error(error: NodeError) -> Error {
+    match error {
+        NodeError::Shards { .. } => invalid(text_of(&error)),
+        _ => Error::new(ErrorKind::FailedPrecondition, text_of(&error)),
     }
 }

@@ -1,17 +1,17 @@
-//! Code shared by the language bindings: connections, errors, argument parsing and calls.
+//! Code shared by the language bindings: connections, arguments, calls, transactions and streams.
 //!
 //! Out of scope: language-specific objects, threading and async support.
 
-mod failure;
 mod arguments;
 mod calls;
-mod chain;
+mod transaction;
 mod connection;
 mod stream;
 
-pub use arguments::{lease, watch_from};
-pub use calls::{CallKind, Ran, ReturnValue, call};
-pub use chain::Chain;
+pub use arguments::{
+    expectation, expiry, first_run, invalid, key_range, lease, milliseconds, precondition, read_at,
+};
+pub use calls::{CallKind, CallResult, Invocation};
 pub use connection::Connection;
-pub use failure::{Detail, Failure};
-pub use stream::Stream;
+pub use stream::{Feed, ScanRequest, Stream};
+pub use transaction::{Attempts, Builder};

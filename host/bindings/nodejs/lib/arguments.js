@@ -2,14 +2,18 @@
  * Checks the arguments of the public methods. JavaScript ignores unknown options and extra
  * arguments; here they are a `TypeError`, because an ignored option changes what is stored.
  *
- * Out of scope: the arguments of functions (`values.js`), and the range of durations (the Rust half).
+ * Out of scope: function arguments (`values.js`) and duration bounds (the native module).
  *
  * @module
  */
 import { fileURLToPath } from 'node:url';
 import { types } from 'node:util';
 
-/** Returns the class of a built-in object, such as `Map`, in any realm; otherwise `Object`. @param {unknown} value */
+/**
+ * Returns the class of a built-in object, such as `Map`, in any realm; otherwise `Object`.
+ *
+ * @param {unknown} value
+ */
 function classOf(value) {
   return Object.prototype.toString.call(value).slice(8, -1);
 }
@@ -26,62 +30,111 @@ export function isObject(value) {
 
 /**
  * @param {unknown} value
- * @param {string} wanted
+ * @param {string} expected
  * @param {string} [name] The argument or the option.
  * @returns {never}
  */
-export function wrong(value, wanted, name) {
+export function typeError(value, expected, name) {
   let found = /** @type {string} */ (typeof value);
   if (value === null) found = 'null';
   else if (Array.isArray(value)) found = 'an array';
   else if (typeof value === 'object' && !isObject(value)) found = classOf(value);
-  throw new TypeError(`${name ? `${name}: ` : ''}expected ${wanted}, not ${found}`);
+  throw new TypeError(`${name ? `${name}: ` : ''}expected ${expected}, not ${found}`);
 }
 
 /** Returns a view of binary data; `undefined` for any other value. @param {unknown} value */
 export function binary(value) {
-  if (types.isUint8Array(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+  if (types.isUint8Array(value))
+    return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
   return types.isArrayBuffer(value) ? Buffer.from(value) : undefined;
 }
 
 /** Returns the bytes of a key or a value. @param {unknown} text */
 export function bytes(text) {
-  if (typeof text !== 'string') return binary(text) ?? wrong(text, 'string or Uint8Array');
-  if (!text.isWellFormed()) throw new TypeError('half of a surrogate pair has no UTF-8');
+  if (typeof text !== 'string') return binary(text) ?? typeError(text, 'string or Uint8Array');
+  if (!text.isWellFormed()) throw new TypeError('string contains an unpaired surrogate');
   return Buffer.from(text);
 }
 
-/** Returns a path that is given as a string or a `file:` URL. @param {unknown} value @param {string} name */
+/**
+ * Returns a path that is given as a string or a `file:` URL.
+ *
+ * @param {unknown} value
+ * @param {string} name
+ */
 export function pathOf(value, name) {
   if (value instanceof URL) return fileURLToPath(value);
-  return typeof value === 'string' ? value : wrong(value, 'string or a file URL', name);
+  return typeof value === 'string' ? value : typeError(value, 'string or a file URL', name);
 }
 
-/** Returns the limit of a scan; 0 means none. @param {unknown} limit */
-export function limitOf(limit) {
-  if (typeof limit !== 'number') return wrong(limit, 'number', 'limit');
-  if (limit === Infinity) return 0;
-  if (!(Number.isInteger(limit) && limit >= 0 && limit < 2 ** 32)) {
-    throw new RangeError(`limit is ${limit}; it must be an integer from 0 to ${2 ** 32 - 1}`);
+/** @param {unknown} value @param {string} name */
+export function natural(value, name, max = Number.MAX_SAFE_INTEGER) {
+  if (typeof value !== 'number') return typeError(value, 'number', name);
+  if (!(Number.isInteger(value) && value >= 0 && value <= max)) {
+    throw new RangeError(`${name} is ${value}; it must be an integer from 0 to ${max}`);
   }
-  return limit;
+  return value;
 }
 
-/** Returns the start of a watch as text. @param {unknown} start */
+/** @param {unknown} limit */
+export function limitOf(limit) {
+  if (limit === undefined || limit === Infinity) return undefined;
+  return natural(limit, 'limit', 2 ** 32 - 1);
+}
+
+/** Converts a prefix or a range. @param {unknown} keys */
+export function rangeOf(keys) {
+  if (!isObject(keys)) return { start: bytes(keys), isPrefix: true };
+  // `start` is required, so that a stray `{}` cannot select every key.
+  const { start, end } = checkOptions('range', keys, ['start', 'end'], []);
+  return { start: bytes(start), end: end === undefined ? end : bytes(end), isPrefix: false };
+}
+
+/** Returns a read mode and its operand. @param {unknown} at */
+export function readAtOf(at) {
+  if (at === undefined || at === 'snapshot') return { mode: at ?? 'latest', operand: 0 };
+  if (types.isDate(at)) return { mode: 'time', operand: natural(at.getTime(), 'at') };
+  if (!isObject(at)) return typeError(at, "'snapshot', Date, { revision } or { maxAgeMs }", 'at');
+  const { revision, maxAgeMs } = checkOptions('at', at, ['revision', 'maxAgeMs'], []);
+  if (maxAgeMs === undefined) return { mode: 'revision', operand: natural(revision, 'revision') };
+  if (revision !== undefined) throw new TypeError('at: specify revision or maxAgeMs, not both');
+  return { mode: 'stale', operand: Number(maxAgeMs) };
+}
+
+/** Formats the start position of a watch. @param {unknown} start */
 export function startOf(start) {
   if (start === undefined || typeof start === 'string') return start;
-  const time = types.isDate(start) ? start.getTime() : start;
-  if (typeof time !== 'number') return wrong(start, 'string, number or Date', 'start');
-  if (!(Number.isSafeInteger(time) && time >= 0)) {
-    throw new RangeError(`start is ${time}; it must be whole milliseconds since 1970`);
+  if (isObject(start)) {
+    return `r${natural(checkOptions('start', start, ['revision'], []).revision, 'revision')}`;
   }
-  return String(time);
+  const time = types.isDate(start) ? start.getTime() : start;
+  if (typeof time !== 'number') typeError(start, 'string, number, Date or { revision }', 'start');
+  return String(natural(time, 'start'));
 }
 
-/** The types of the options that no function above checks. @type {{ [name: string]: string }} */
+/** @param {unknown} key @param {import('./types.js').Expected} expected */
+export function expectationOf(key, expected) {
+  const isRecord = typeof expected === 'object';
+  const number = isRecord ? expected?.modRevision : expected;
+  if (expected !== undefined && !(Number.isSafeInteger(number) && Number(number) >= 0)) {
+    throw new TypeError('expected a record, a version or undefined');
+  }
+  return { key: bytes(key), [isRecord ? 'modRevision' : 'version']: number };
+}
+
+/** The types of the options that need no conversion. @type {{ [name: string]: string }} */
 const OPTION_TYPES = {
-  across: 'boolean', before: 'boolean', keysOnly: 'boolean', snapshot: 'boolean', reverse: 'boolean',
-  maxAgeMs: 'number', shards: 'number', timeoutMs: 'number', ttlMs: 'number', lease: 'string',
+  before: 'boolean',
+  crossShard: 'boolean',
+  keysOnly: 'boolean',
+  reverse: 'boolean',
+  everyMs: 'number',
+  maxAgeMs: 'number',
+  shards: 'number',
+  takeoverTimeoutMs: 'number',
+  timeoutMs: 'number',
+  ttlMs: 'number',
+  lease: 'string',
 };
 
 /**
@@ -97,7 +150,8 @@ const OPTION_TYPES = {
  */
 export function checkOptions(method, options, known, extra) {
   checkNoMore(method, extra);
-  if (!isObject(options)) return wrong(options, `an object with the options ${known.join(', ')}`, method);
+  if (!isObject(options))
+    return typeError(options, `an object with the options ${known.join(', ')}`, method);
   for (const name in options) {
     if (!known.some((it) => it === name)) {
       throw new TypeError(`${method} has no option ${name}; its options are ${known.join(', ')}`);
@@ -105,16 +159,17 @@ export function checkOptions(method, options, known, extra) {
   }
   for (const name of known) {
     const [value, type] = [/** @type {any} */ (options[name]), OPTION_TYPES[name]];
-    if (type && value !== undefined && typeof value !== type) wrong(value, type, name);
-    // As in `fetch`, `null` is no signal. Not `instanceof`: test environments bring their own class.
+    if (type && value !== undefined && typeof value !== type) typeError(value, type, name);
+    // As in `fetch`, `null` means no signal. Test environments replace the `AbortSignal` class,
+    // so `instanceof` would fail.
     if (name === 'signal' && value != null && typeof value.throwIfAborted !== 'function') {
-      wrong(value, 'AbortSignal', name);
+      typeError(value, 'AbortSignal', name);
     }
   }
   return options;
 }
 
-/** Refuses arguments after the last parameter of a method. @param {string} method @param {unknown[]} extra */
+/** Rejects extra arguments. @param {string} method @param {unknown[]} extra */
 export function checkNoMore(method, extra) {
-  if (extra.some((it) => it !== undefined)) throw new TypeError(`${method} got more arguments than it takes`);
+  if (extra.some((it) => it !== undefined)) throw new TypeError(`${method}: too many arguments`);
 }

@@ -1,15 +1,16 @@
 /**
- * Values of functions: from JavaScript by the type that the function takes, and back.
+ * Type-directed conversion between JavaScript values and function values.
  *
- * The README of the package has the table. The bytes are those of `host/core/src/val.rs`: a tag and a payload for each value;
- * integers are LEB128, signed ones zigzag. Promises that no integer loses bits, and that an error names the place of the value.
+ * The README lists the type mapping. The encoding is defined in `host/core/src/val.rs`: each value
+ * is a tag and a payload, and integers use LEB128 (with zigzag encoding if signed). Guarantees that
+ * integers are never truncated, and that errors include the path to the value.
  *
  * @module
  */
-import { binary, isObject, wrong } from './arguments.js';
+import { binary, isObject, typeError } from './arguments.js';
 
 /**
- * A type as Rust's serde writes it: `"U8"`, `{ "List": "U8" }`.
+ * A type as serialized by serde: `"U8"`, `{ "List": "U8" }`.
  *
  * @typedef {any} Type
  * @typedef {{ name: string, ty: Type }} Field
@@ -18,11 +19,17 @@ import { binary, isObject, wrong } from './arguments.js';
 
 /** Tag, bits and sign of each integer type. @type {Record<string, [number, number, boolean]>} */
 const INTEGERS = {
-  S8: [2, 8, true], U8: [3, 8, false], S16: [4, 16, true], U16: [5, 16, false],
-  S32: [6, 32, true], U32: [7, 32, false], S64: [8, 64, true], U64: [9, 64, false],
+  S8: [2, 8, true],
+  U8: [3, 8, false],
+  S16: [4, 16, true],
+  U16: [5, 16, false],
+  S32: [6, 32, true],
+  U32: [7, 32, false],
+  S64: [8, 64, true],
+  U64: [9, 64, false],
 };
 
-// A text may begin with U+FEFF.
+// Preserve a leading U+FEFF.
 const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
 
 /**
@@ -33,14 +40,14 @@ const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
  * @returns {Buffer}
  */
 export function encodeArguments({ name, params }, values) {
-  if (!Array.isArray(values)) throw new TypeError(`the arguments of ${name} are an array`);
+  if (!Array.isArray(values)) throw new TypeError(`the arguments to ${name} must be an array`);
   if (values.length !== params.length) {
-    throw new TypeError(`${name} takes ${params.length} arguments, got ${values.length}`);
+    throw new TypeError(`${name}: expected ${params.length} arguments, got ${values.length}`);
   }
   const out = new Writer();
   out.byte(1);
   out.number(params.length);
-  params.forEach(({ name, ty }, at) => inside(name, () => write(out, ty, values[at])));
+  params.forEach(({ name, ty }, at) => withPath(name, () => write(out, ty, values[at])));
   return out.finish();
 }
 
@@ -59,7 +66,7 @@ export function decodeResult(bytes, type) {
 }
 
 /**
- * Returns a name of WIT as JavaScript writes it: `unit-price` is `unitPrice`.
+ * Converts a WIT name to camel case: `unit-price` becomes `unitPrice`.
  *
  * @param {string} name
  */
@@ -67,23 +74,23 @@ export function camel(name) {
   return name.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
 }
 
-/** Names as JavaScript writes them, unless two would become one. @param {string[]} names */
+/** Converts names to camel case, unless two would collide. @param {string[]} names */
 function camels(names) {
   const all = names.map(camel);
   return new Set(all).size === all.length ? all : names;
 }
 
 /**
- * Adds the place to an error.
+ * Adds the path to an error.
  *
- * @param {string} place
+ * @param {string} path
  * @param {() => void} work
  */
-function inside(place, work) {
+function withPath(path, work) {
   try {
     work();
   } catch (error) {
-    if (error instanceof Error) error.message = `${place}: ${error.message}`;
+    if (error instanceof Error) error.message = `${path}: ${error.message}`;
     throw error;
   }
 }
@@ -93,7 +100,7 @@ class Writer {
   #length = 0;
 
   /** @param {number} more */
-  #room(more) {
+  #reserve(more) {
     const at = this.#length;
     this.#length += more;
     if (this.#length > this.#bytes.length) {
@@ -104,7 +111,7 @@ class Writer {
 
   /** @param {number} byte */
   byte(byte) {
-    const at = this.#room(1);
+    const at = this.#reserve(1);
     this.#bytes[at] = byte;
   }
 
@@ -118,19 +125,19 @@ class Writer {
   /** @param {Uint8Array} bytes */
   bytes(bytes) {
     this.number(bytes.length);
-    const at = this.#room(bytes.length);
+    const at = this.#reserve(bytes.length);
     this.#bytes.set(bytes, at);
   }
 
   /** @param {string} text */
   text(text) {
-    if (!text.isWellFormed()) throw new TypeError('half of a surrogate pair has no UTF-8');
+    if (!text.isWellFormed()) throw new TypeError('string contains an unpaired surrogate');
     this.bytes(Buffer.from(text));
   }
 
   /** @param {number} number @param {boolean} isSingle */
   float(number, isSingle) {
-    const at = this.#room(isSingle ? 4 : 8);
+    const at = this.#reserve(isSingle ? 4 : 8);
     if (isSingle) this.#bytes.writeFloatLE(number, at);
     else this.#bytes.writeDoubleLE(number, at);
   }
@@ -149,7 +156,7 @@ function write(out, type, value) {
       return of === 'U8' ? writeBytes(out, value) : writeEach(out, 15, value, () => of);
     case 'Tuple':
       if (Array.isArray(value) && value.length !== of.length) {
-        throw new TypeError(`expected ${of.length} parts, got ${value.length}`);
+        throw new TypeError(`expected ${of.length} elements, got ${value.length}`);
       }
       return writeEach(out, 17, value, (at) => of[at]);
     case 'Record':
@@ -157,8 +164,8 @@ function write(out, type, value) {
     case 'Variant':
       return writeVariant(out, of, value);
     case 'Enum':
-      if (typeof value !== 'string') return wrong(value, 'string');
-      if (!of.includes(value)) throw new TypeError(`there is no case ${value}`);
+      if (typeof value !== 'string') return typeError(value, 'string');
+      if (!of.includes(value)) throw new TypeError(`unknown case ${value}`);
       out.byte(19);
       return out.text(value);
     case 'Option':
@@ -168,7 +175,7 @@ function write(out, type, value) {
     case 'Flags':
       return writeFlags(out, of, value);
     default:
-      throw new TypeError(`this version of the package knows no type ${kind}`);
+      throw new TypeError(`unsupported type ${kind}; upgrade the aspen package`);
   }
 }
 
@@ -177,30 +184,31 @@ function writePlain(out, type, value) {
   if (INTEGERS[type]) return writeInteger(out, type, value);
   switch (type) {
     case 'Bool':
-      if (typeof value !== 'boolean') return wrong(value, 'boolean');
+      if (typeof value !== 'boolean') return typeError(value, 'boolean');
       out.byte(1);
       return out.byte(Number(value));
     case 'F32':
     case 'F64': {
-      if (typeof value !== 'number') return wrong(value, 'number');
+      if (typeof value !== 'number') return typeError(value, 'number');
       const isSingle = type === 'F32';
-      // Beyond the range of the type it would be infinite.
+      // Reject out-of-range numbers instead of rounding them to infinity.
       if (isSingle && Number.isFinite(value) && !Number.isFinite(Math.fround(value))) {
-        throw new RangeError(`${value} is not an f32`);
+        throw new RangeError(`${value} is out of range for f32`);
       }
       out.byte(isSingle ? 10 : 11);
       return out.float(value, isSingle);
     }
     case 'Char': {
-      if (typeof value !== 'string') return wrong(value, 'string');
+      if (typeof value !== 'string') return typeError(value, 'string');
       const letter = value.codePointAt(0);
-      if (letter === undefined || value !== String.fromCodePoint(letter)) throw new TypeError('expected one character');
-      if (!value.isWellFormed()) throw new TypeError('half of a surrogate pair is no character');
+      if (letter === undefined || value !== String.fromCodePoint(letter))
+        throw new TypeError('expected one character');
+      if (!value.isWellFormed()) throw new TypeError('character is an unpaired surrogate');
       out.byte(12);
       return out.number(letter);
     }
     default:
-      if (typeof value !== 'string') return wrong(value, 'string');
+      if (typeof value !== 'string') return typeError(value, 'string');
       out.byte(13);
       return out.text(value);
   }
@@ -210,14 +218,16 @@ function writePlain(out, type, value) {
 function writeInteger(out, type, value) {
   const [tag, bits, isSigned] = INTEGERS[type] ?? [0, 0, false];
   const name = type.toLowerCase();
-  if (typeof value === 'number' && !Number.isInteger(value)) throw new RangeError(`${value} is no ${name}`);
+  if (typeof value === 'number' && !Number.isInteger(value))
+    throw new RangeError(`${value} is not an integer`);
   if (typeof value === 'number' && !Number.isSafeInteger(value)) {
-    throw new RangeError(`${value} may have lost digits: write it as a bigint`);
+    throw new RangeError(`${value} is not a safe integer; use a bigint`);
   }
-  if (typeof value !== 'number' && typeof value !== 'bigint') return wrong(value, bits === 64 ? 'bigint' : 'number');
+  if (typeof value !== 'number' && typeof value !== 'bigint')
+    return typeError(value, bits === 64 ? 'bigint' : 'number');
   const number = BigInt(value);
   const fits = isSigned ? BigInt.asIntN(bits, number) : BigInt.asUintN(bits, number);
-  if (fits !== number) throw new RangeError(`${value} is no ${name}`);
+  if (fits !== number) throw new RangeError(`${value} is out of range for ${name}`);
   out.byte(tag);
   if (!isSigned) return out.number(number);
   out.number(number < 0n ? -2n * number - 1n : 2n * number);
@@ -226,53 +236,61 @@ function writeInteger(out, type, value) {
 /** @param {Writer} out @param {unknown} value */
 function writeBytes(out, value) {
   out.byte(14);
-  out.bytes(binary(value) ?? wrong(value, 'Uint8Array'));
+  out.bytes(binary(value) ?? typeError(value, 'Uint8Array'));
 }
 
-/** @param {Writer} out @param {number} tag @param {unknown} value @param {(at: number) => Type} of */
+/**
+ * @param {Writer} out
+ *
+ * @param {number} tag
+ * @param {unknown} value
+ * @param {(at: number) => Type} of
+ */
 function writeEach(out, tag, value, of) {
   const isTyped = ArrayBuffer.isView(value) && !(value instanceof DataView);
-  if (!Array.isArray(value) && !isTyped) return wrong(value, 'an array');
+  if (!Array.isArray(value) && !isTyped) return typeError(value, 'an array');
   const all = Array.from(/** @type {any} */ (value));
   out.byte(tag);
   out.number(all.length);
-  all.forEach((part, at) => inside(`[${at}]`, () => write(out, of(at), part)));
+  all.forEach((part, at) => withPath(`[${at}]`, () => write(out, of(at), part)));
 }
 
-/** Returns a field; what every object has is none. @param {any} object @param {string} name */
+/** Returns a field, ignoring `Object.prototype`. @param {any} object @param {string} name */
 function field(object, name) {
   return name in Object.prototype && !Object.hasOwn(object, name) ? undefined : object[name];
 }
 
 /** @param {Writer} out @param {Field[]} fields @param {unknown} value */
 function writeRecord(out, fields, value) {
-  if (!isObject(value)) return wrong(value, 'an object');
+  if (!isObject(value)) return typeError(value, 'an object');
   const names = camels(fields.map(({ name }) => name));
   const unknown = Object.keys(value).find((name) => !names.includes(name));
-  if (unknown !== undefined) throw new TypeError(`there is no field ${unknown}`);
+  if (unknown !== undefined) throw new TypeError(`unknown field ${unknown}`);
   out.byte(16);
   out.number(fields.length);
   fields.forEach(({ name, ty }, at) => {
     const found = field(value, names[at] ?? name);
-    if (found === undefined && ty.Option === undefined) throw new TypeError(`field ${names[at]} is missing`);
+    if (found === undefined && ty.Option === undefined)
+      throw new TypeError(`field ${names[at]} is missing`);
     out.text(name);
-    inside(names[at] ?? name, () => write(out, ty, found));
+    withPath(names[at] ?? name, () => write(out, ty, found));
   });
 }
 
 /** @param {Writer} out @param {Type | null} type @param {unknown} value @param {string} name */
 function writePayload(out, type, value, name) {
-  if (type === null && value !== undefined) throw new TypeError(`case ${name} has no value`);
+  if (type === null && value !== undefined)
+    throw new TypeError(`case ${name} does not accept a value`);
   out.byte(type === null ? 0 : 1);
-  if (type !== null) inside(name, () => write(out, type, value));
+  if (type !== null) withPath(name, () => write(out, type, value));
 }
 
 /** @param {unknown} value @returns {{ tag: string, val: unknown }} */
 function tagged(value) {
   const { tag, val, ...others } = /** @type {any} */ (value ?? {});
-  if (typeof tag !== 'string') return wrong(value, "{ tag: 'case', val: value }");
+  if (typeof tag !== 'string') return typeError(value, "{ tag: 'case', val: value }");
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw new TypeError(`there is no field ${unknown}: a case has tag and val`);
+  if (unknown !== undefined) throw new TypeError(`unknown field ${unknown}; expected tag and val`);
   return { tag, val };
 }
 
@@ -280,7 +298,7 @@ function tagged(value) {
 function writeVariant(out, cases, value) {
   const { tag, val } = tagged(value);
   const found = cases.find(([name]) => name === tag);
-  if (found === undefined) throw new TypeError(`there is no case ${tag}`);
+  if (found === undefined) throw new TypeError(`unknown case ${tag}`);
   out.byte(18);
   out.text(tag);
   writePayload(out, found[1], val, tag);
@@ -290,14 +308,14 @@ function writeVariant(out, cases, value) {
 function writeOption(out, type, value) {
   out.byte(20);
   if (type.Option === undefined) {
-    const isThere = value !== undefined && value !== null;
-    out.byte(Number(isThere));
-    return isThere ? write(out, type, value) : undefined;
+    const isPresent = value !== undefined && value !== null;
+    out.byte(Number(isPresent));
+    return isPresent ? write(out, type, value) : undefined;
   }
-  // An absent value inside of it would be the outer absence.
+  // An inner `undefined` would be indistinguishable from the outer one.
   const { tag, val } = tagged(value ?? { tag: 'none' });
-  if (tag !== 'some' && tag !== 'none') throw new TypeError(`there is no case ${tag}`);
-  if (tag === 'none' && val !== undefined) throw new TypeError('case none has no value');
+  if (tag !== 'some' && tag !== 'none') throw new TypeError(`unknown case ${tag}`);
+  if (tag === 'none' && val !== undefined) throw new TypeError('case none does not accept a value');
   out.byte(Number(tag === 'some'));
   if (tag === 'some') write(out, type, val);
 }
@@ -305,7 +323,7 @@ function writeOption(out, type, value) {
 /** @param {Writer} out @param {[Type | null, Type | null]} types @param {unknown} value */
 function writeResult(out, [ok, err], value) {
   const { tag, val } = tagged(value);
-  if (tag !== 'ok' && tag !== 'err') throw new TypeError(`there is no case ${tag}`);
+  if (tag !== 'ok' && tag !== 'err') throw new TypeError(`unknown case ${tag}`);
   out.byte(21);
   out.byte(Number(tag === 'ok'));
   writePayload(out, tag === 'ok' ? ok : err, val, tag);
@@ -314,10 +332,12 @@ function writeResult(out, [ok, err], value) {
 /** @param {Writer} out @param {string[]} flags @param {unknown} value */
 function writeFlags(out, flags, value) {
   const names = camels(flags);
-  if (!isObject(value) || Symbol.iterator in value) return wrong(value, 'an object with a boolean for each flag');
+  if (!isObject(value) || Symbol.iterator in value)
+    return typeError(value, 'an object with a boolean for each flag');
   for (const [name, is] of Object.entries(value)) {
-    if (!names.includes(name)) throw new TypeError(`there is no flag ${name}`);
-    if (typeof is !== 'boolean' && is !== undefined) return wrong(is, `a boolean for the flag ${name}`);
+    if (!names.includes(name)) throw new TypeError(`unknown flag ${name}`);
+    if (typeof is !== 'boolean' && is !== undefined)
+      return typeError(is, `a boolean for the flag ${name}`);
   }
   const set = flags.filter((_, at) => field(value, names[at] ?? '') === true);
   out.byte(22);
@@ -360,7 +380,7 @@ class Reader {
     return isSingle ? this.#bytes.readFloatLE(at) : this.#bytes.readDoubleLE(at);
   }
 
-  /** Gives bytes of their own. */
+  /** Returns a copy of the next byte string. */
   bytes() {
     const length = Number(this.number());
     const at = this.#at;
@@ -379,15 +399,16 @@ class Reader {
 }
 
 /**
- * Reads a value. `type` tells what the bytes do not: an option inside of another option, and the flags that are not set. The
- * type may be of an earlier component.
+ * Decodes a value. `type` supplies what the encoding omits: option nesting and unset flags. It may
+ * come from an earlier version of the component.
  *
  * @param {Reader} from
  * @param {Type | null | undefined} type
  * @returns {any}
  */
 function read(from, type) {
-  const payload = (/** @type {Type | null | undefined} */ of) => (from.byte() === 1 ? read(from, of) : undefined);
+  const payload = (/** @type {Type | null | undefined} */ of) =>
+    from.byte() === 1 ? read(from, of) : undefined;
   switch (from.byte()) {
     case 1:
       return from.byte() === 1;
@@ -429,10 +450,10 @@ function read(from, type) {
       return withValue(tag, payload(found?.[1]));
     }
     case 20: {
-      const isThere = from.byte() === 1;
-      const val = isThere ? read(from, type?.Option) : undefined;
+      const isPresent = from.byte() === 1;
+      const val = isPresent ? read(from, type?.Option) : undefined;
       if (type?.Option?.Option === undefined) return val;
-      return isThere ? { tag: 'some', val } : { tag: 'none' };
+      return isPresent ? { tag: 'some', val } : { tag: 'none' };
     }
     case 21: {
       const isOk = from.byte() === 1;
@@ -442,10 +463,15 @@ function read(from, type) {
       const set = from.each(() => from.text());
       const all = type?.Flags ?? set;
       const names = camels(all);
-      return Object.fromEntries(all.map((/** @type {string} */ flag, /** @type {number} */ at) => [names[at], set.includes(flag)]));
+      return Object.fromEntries(
+        all.map((/** @type {string} */ flag, /** @type {number} */ at) => [
+          names[at],
+          set.includes(flag),
+        ]),
+      );
     }
     default:
-      throw new TypeError('this version of the package does not know a value of the result');
+      throw new TypeError('the result has an unsupported type; upgrade the aspen package');
   }
 }
 

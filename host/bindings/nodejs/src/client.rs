@@ -1,23 +1,25 @@
-//! The client: connecting, keys, calls, leases.
+//! The native client: connections, keys, streams, leases and functions.
 
 use std::sync::Arc;
 
-use aspen_bindings::{CallKind, Connection, Failure, Ran, Stream, lease, watch_from};
-use aspen_client::{Expiry, KeyRange, ReadAt, ScanOptions};
-use aspen_core::val::{decode_vals, encode_vals};
-use napi::bindgen_prelude::{Buffer, Env, PromiseRaw};
+use aspen_bindings::{
+    CallKind, CallResult, Connection, Stream, expiry, first_run, lease, milliseconds, precondition,
+};
+use aspen_client::{Error, ErrorKind};
+use aspen_core::val::encode_vals;
+use napi::bindgen_prelude::{Buffer, Env};
 use napi_derive::napi;
 use tokio_real::runtime::Handle;
-use tokio_real::sync::Mutex;
 
-use crate::records::{JsDryRun, JsRecord, Written, dry_run, record};
-use crate::run::{Abort, milliseconds, run};
-use crate::streams::{Scan, Watch};
-use crate::transaction::{Attempts, Chain};
+use crate::arguments::{At, ConsumerArguments, Expected, Range, ScanArguments, Target, Timing};
+use crate::records::{
+    JsDryRun, JsItem, JsRecord, JsScanPage, JsSchedule, Written, dry_run, items, record, schedule,
+};
+use crate::run::{Abort, Reply, run};
+use crate::streams::{Feed, Scan, Versions};
+use crate::transaction::{Attempts, Builder};
 
-type PromiseOf<'env, T> = napi::Result<PromiseRaw<'env, T>>;
-
-/// A client of a cluster, or of a store in this process.
+/// A client for a cluster or an embedded store.
 #[napi]
 pub struct Client(Arc<Connection>);
 
@@ -26,13 +28,14 @@ pub struct Client(Arc<Connection>);
 pub fn connect<'env>(
     env: &'env Env,
     ticket: String,
-    limit_ms: Option<f64>,
+    timeout_ms: Option<f64>,
     abort: Option<&Abort>,
-) -> PromiseOf<'env, Client> {
-    run(env, abort, async move {
-        let limit = limit_ms.map(milliseconds).transpose()?;
-        Ok(Client(Arc::new(Connection::connect(&ticket, limit).await?)))
-    })
+) -> Reply<'env, Client> {
+    run(
+        env,
+        abort,
+        async move { Ok(Client(Arc::new(Connection::connect(&ticket, timeout_ms).await?))) },
+    )
 }
 
 /// Opens the store in a directory, or creates one with the given shard count.
@@ -42,7 +45,7 @@ pub fn open<'env>(
     directory: String,
     shards: u16,
     abort: Option<&Abort>,
-) -> PromiseOf<'env, Client> {
+) -> Reply<'env, Client> {
     run(env, abort, async move {
         Ok(Client(Arc::new(Connection::open(directory.into(), shards).await?)))
     })
@@ -50,17 +53,8 @@ pub fn open<'env>(
 
 /// Counts the background tasks of this library. The tests use it to detect leaked operations.
 #[napi]
-pub fn running_tasks(env: &Env) -> PromiseOf<'_, i64> {
+pub fn running_tasks(env: &Env) -> Reply<'_, i64> {
     run(env, None, async { Ok(Handle::current().metrics().num_alive_tasks() as i64) })
-}
-
-/// Scan options.
-#[napi(object)]
-pub struct ScanHow {
-    pub limit: u32,
-    pub reverse: bool,
-    pub keys_only: bool,
-    pub snapshot: bool,
 }
 
 /// The functions of a component.
@@ -72,44 +66,19 @@ pub struct Functions {
     pub signatures: String,
 }
 
-/// A function to call.
-#[napi(object)]
-pub struct CallOf {
-    pub component: String,
-    pub function: String,
-    pub key: Buffer,
-    pub args: Buffer,
-    /// `call`, `across`, `dry-run` or `query`.
-    pub kind: String,
-    /// The maximum staleness, for a query.
-    pub max_age_ms: Option<f64>,
-}
-
 /// The result of a function.
 #[napi(object)]
 pub struct ReturnValue {
     pub is_error: bool,
     pub value: Option<Buffer>,
     /// The function's effects, for a dry run.
-    pub did: Option<JsDryRun>,
-}
-
-/// Converts a TTL or a lease to an expiry.
-pub fn expiry_of(ttl_ms: Option<f64>, lease_name: Option<String>) -> Result<Expiry, Failure> {
-    Ok(match (ttl_ms, lease_name) {
-        (None, None) => Expiry::Never,
-        (Some(ttl), None) => aspen_client::ttl(milliseconds(ttl)?),
-        (None, Some(name)) => lease(&name)?.into(),
-        (Some(_), Some(_)) => {
-            return Err(Failure::invalid("a key has a time to live or a lease, not both"));
-        }
-    })
+    pub effects: Option<JsDryRun>,
 }
 
 #[napi]
 impl Client {
     #[napi]
-    pub fn close<'env>(&self, env: &'env Env) -> PromiseOf<'env, ()> {
+    pub fn close<'env>(&self, env: &'env Env) -> Reply<'env, ()> {
         let connection = self.0.clone();
         run(env, None, async move {
             connection.close().await;
@@ -122,10 +91,31 @@ impl Client {
         &self,
         env: &'env Env,
         key: Buffer,
+        at: At,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, Option<JsRecord>> {
+    ) -> Reply<'env, Option<JsRecord>> {
         let (client, key) = (self.0.client(), key.to_vec());
-        run(env, abort, async move { Ok(client.get(key).await?.as_ref().map(record)) })
+        run(
+            env,
+            abort,
+            async move { Ok(client.get_at(key, at.convert()?).await?.as_ref().map(record)) },
+        )
+    }
+
+    #[napi]
+    pub fn get_many<'env>(
+        &self,
+        env: &'env Env,
+        keys: Vec<Buffer>,
+        at: At,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Vec<Option<JsRecord>>> {
+        let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
+        let client = self.0.client();
+        run(env, abort, async move {
+            let found = client.get_many(keys, at.convert()?).await?.records;
+            Ok(found.iter().map(|it| it.as_ref().map(record)).collect())
+        })
     }
 
     #[napi]
@@ -135,12 +125,12 @@ impl Client {
         key: Buffer,
         value: Buffer,
         ttl_ms: Option<f64>,
-        lease_name: Option<String>,
+        lease_id: Option<String>,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, Written> {
+    ) -> Reply<'env, Written> {
         let (client, key, value) = (self.0.client(), key.to_vec(), value.to_vec());
         run(env, abort, async move {
-            let expiry = expiry_of(ttl_ms, lease_name)?;
+            let expiry = expiry(ttl_ms, lease_id.as_deref())?;
             let written = client.put_expiring(key, value, expiry).await?;
             let (version, revision) = (written.version.get(), written.revision.get());
             Ok(Written { version: version as i64, revision: revision as i64 })
@@ -153,19 +143,19 @@ impl Client {
         env: &'env Env,
         key: Buffer,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, bool> {
+    ) -> Reply<'env, bool> {
         let (client, key) = (self.0.client(), key.to_vec());
         run(env, abort, async move { Ok(client.delete(key).await?.version.get() > 0) })
     }
 
     #[napi]
-    pub fn delete_prefix<'env>(
+    pub fn delete_range<'env>(
         &self,
         env: &'env Env,
-        prefix: Buffer,
+        range: Range,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, i64> {
-        let (client, range) = (self.0.client(), KeyRange::prefix(prefix.to_vec()));
+    ) -> Reply<'env, i64> {
+        let (client, range) = (self.0.client(), range.convert());
         run(env, abort, async move { Ok(client.delete_range(range, |_| {}).await? as i64) })
     }
 
@@ -173,47 +163,97 @@ impl Client {
     pub fn scan<'env>(
         &self,
         env: &'env Env,
-        prefix: Buffer,
-        how: ScanHow,
+        scan: ScanArguments,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, Scan> {
-        let (connection, prefix) = (self.0.clone(), prefix.to_vec());
-        let ScanHow { limit, reverse, keys_only, snapshot } = how;
-        let limit = limit as usize;
-        let options = ScanOptions::default()
-            .limit((limit > 0).then_some(limit))
-            .reverse(reverse)
-            .keys_only(keys_only)
-            .at(if snapshot { ReadAt::Snapshot } else { ReadAt::Latest });
+    ) -> Reply<'env, Scan> {
+        let (connection, scan) = (self.0.clone(), scan.convert());
+        run(env, abort, async move { Ok(Scan(Arc::new(scan?.stream(connection).await?))) })
+    }
+
+    #[napi]
+    pub fn scan_page<'env>(
+        &self,
+        env: &'env Env,
+        scan: ScanArguments,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, JsScanPage> {
+        let (client, scan) = (self.0.client(), scan.convert());
         run(env, abort, async move {
-            Ok(Scan(Arc::new(Stream::scan(connection, prefix, options).await?)))
+            let page = scan?.page(&client).await?;
+            Ok(JsScanPage {
+                items: items(&page.items),
+                revision: page.revision.map(|revision| revision.get() as i64),
+                next: page.next.map(|token| token.to_string()),
+            })
         })
+    }
+
+    #[napi]
+    pub fn versions<'env>(
+        &self,
+        env: &'env Env,
+        key: Buffer,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Versions> {
+        let (connection, key) = (self.0.clone(), key.to_vec());
+        run(env, abort, async move { Ok(Versions(Arc::new(Stream::versions(connection, &key)?))) })
     }
 
     #[napi]
     pub fn watch<'env>(
         &self,
         env: &'env Env,
-        prefix: Buffer,
+        range: Range,
         start: Option<String>,
         before: bool,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, Watch> {
-        let (connection, prefix) = (self.0.clone(), prefix.to_vec());
+    ) -> Reply<'env, Feed> {
+        let (connection, range) = (self.0.clone(), range.convert());
         run(env, abort, async move {
-            let from = watch_from(start.as_deref())?;
-            Ok(Watch(Arc::new(Stream::watch(connection, prefix, from, before).await?)))
+            Ok(Feed(Arc::new(Stream::watch(connection, range, start, before).await?)))
         })
     }
 
     #[napi]
-    pub fn transaction(&self) -> Chain {
-        Chain(Arc::new(aspen_bindings::Chain::new(&self.0.client())))
+    pub fn scan_and_watch<'env>(
+        &self,
+        env: &'env Env,
+        range: Range,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, (Vec<JsItem>, Feed)> {
+        let (connection, range) = (self.0.clone(), range.convert());
+        run(env, abort, async move {
+            let (found, watch) = Stream::scan_and_watch(connection, range).await?;
+            Ok((items(&found), Feed(Arc::new(watch))))
+        })
+    }
+
+    #[napi]
+    pub fn consumer<'env>(
+        &self,
+        env: &'env Env,
+        name: String,
+        range: Range,
+        options: ConsumerArguments,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Feed> {
+        let (connection, range) = (self.0.clone(), range.convert());
+        let ConsumerArguments { start, before, takeover_ms } = options;
+        run(env, abort, async move {
+            let consumer =
+                Stream::consumer(connection, &name, range, start.as_deref(), before, takeover_ms)?;
+            Ok(Feed(Arc::new(consumer)))
+        })
+    }
+
+    #[napi]
+    pub fn transaction(&self) -> Builder {
+        Builder(Arc::new(aspen_bindings::Builder::new(&self.0.client())))
     }
 
     #[napi]
     pub fn attempts(&self) -> Attempts {
-        Attempts(Arc::new(Mutex::new(self.0.client().attempts())))
+        Attempts(Arc::new(aspen_bindings::Attempts::new(&self.0.client())))
     }
 
     #[napi]
@@ -223,7 +263,7 @@ impl Client {
         name: String,
         component: Buffer,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, String> {
+    ) -> Reply<'env, String> {
         let (client, component) = (self.0.client(), component.to_vec());
         run(env, abort, async move {
             Ok(client.functions().upload(&name, component).await?.to_string())
@@ -237,7 +277,7 @@ impl Client {
         key: Buffer,
         ttl_ms: f64,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, String> {
+    ) -> Reply<'env, String> {
         let (client, key) = (self.0.client(), key.to_vec());
         run(env, abort, async move {
             Ok(client.leases().grant(key, milliseconds(ttl_ms)?).await?.id.to_string())
@@ -250,7 +290,7 @@ impl Client {
         env: &'env Env,
         name: String,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, ()> {
+    ) -> Reply<'env, ()> {
         let client = self.0.client();
         run(env, abort, async move {
             client.leases().keep_alive(lease(&name)?).await?;
@@ -264,7 +304,7 @@ impl Client {
         env: &'env Env,
         name: String,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, i64> {
+    ) -> Reply<'env, i64> {
         let client = self.0.client();
         run(env, abort, async move { Ok(client.leases().revoke(lease(&name)?).await? as i64) })
     }
@@ -276,44 +316,82 @@ impl Client {
         env: &'env Env,
         component: String,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, Functions> {
+    ) -> Reply<'env, Functions> {
         let client = self.0.client();
         run(env, abort, async move {
             let functions = client.functions().describe(&component).await?.functions;
             let texts = functions.iter().map(ToString::to_string).collect();
             let signatures = serde_json::to_string(&functions);
-            let signatures = signatures.map_err(|error| Failure::invalid(error.to_string()))?;
+            let signatures =
+                signatures.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
             Ok(Functions { texts, signatures })
         })
     }
 
-    /// Calls a function.
     #[napi]
     pub fn call<'env>(
         &self,
         env: &'env Env,
-        call: CallOf,
+        target: Target,
+        kind: String,
+        at: At,
+        expected: Vec<Expected>,
         abort: Option<&Abort>,
-    ) -> PromiseOf<'env, ReturnValue> {
-        let CallOf { component, function, key, args, kind, max_age_ms } = call;
-        let (client, key, args) = (self.0.client(), key.to_vec(), args.to_vec());
+    ) -> Reply<'env, ReturnValue> {
+        let (client, call) = (self.0.client(), target.convert());
+        let reads: Result<_, _> =
+            expected.iter().map(|it| precondition(it.key.to_vec(), it.expectation())).collect();
         run(env, abort, async move {
-            let kind = match &*kind {
-                "query" => CallKind::Query(max_age_ms.map(milliseconds).transpose()?),
-                "across" => CallKind::CrossShardCall,
-                "dry-run" => CallKind::DryRun,
-                _ => CallKind::Call,
-            };
-            let args = decode_vals(&args.into());
-            let args = args.map_err(|error| Failure::invalid(error.to_string()))?;
-            let Ran { value, did } =
-                aspen_bindings::call(&client, kind, &component, &function, &key, &args).await?;
+            let kind = CallKind::parse(&kind, at.convert()?, reads?)?;
+            let CallResult { value, effects } = call?.run(&client, kind).await?;
             let is_error = value.is_err();
             let (Ok(value) | Err(value)) = value;
             let value = value.map(|value| encode_vals(&[value])).transpose();
-            let value = value.map_err(|error| Failure::new("Refused", error.to_string()))?;
+            // Every other kind promises that the call was not applied.
+            let value =
+                value.map_err(|it| Error::new(ErrorKind::OutcomeUnknown, it.to_string()))?;
             let value = value.map(|value| value.to_vec().into());
-            Ok(ReturnValue { is_error, value, did: did.as_ref().map(dry_run) })
+            Ok(ReturnValue { is_error, value, effects: effects.as_ref().map(dry_run) })
+        })
+    }
+
+    #[napi]
+    pub fn schedule<'env>(
+        &self,
+        env: &'env Env,
+        target: Target,
+        name: String,
+        timing: Timing,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, i64> {
+        let (client, call) = (self.0.client(), target.convert());
+        run(env, abort, async move {
+            let first = first_run(timing.first_ms, timing.is_absolute)?;
+            Ok(call?.schedule(&client, &name, first, timing.every_ms).await? as i64)
+        })
+    }
+
+    #[napi]
+    pub fn unschedule<'env>(
+        &self,
+        env: &'env Env,
+        name: String,
+        key: Buffer,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, bool> {
+        let (client, key) = (self.0.client(), key.to_vec());
+        run(env, abort, async move { client.functions().unschedule(&name, key).await })
+    }
+
+    #[napi]
+    pub fn schedules<'env>(
+        &self,
+        env: &'env Env,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Vec<JsSchedule>> {
+        let client = self.0.client();
+        run(env, abort, async move {
+            Ok(client.functions().schedules().await?.iter().map(schedule).collect())
         })
     }
 }

@@ -5,7 +5,8 @@
 //! `lib/errors.js` converts to error classes.
 
 mod run;
+mod arguments;
 mod records;
-mod streams;
 mod transaction;
+mod streams;
 pub mod client;

@@ -1,6 +1,8 @@
 //! Records and changes as objects. Versions and revisions are numbers: they stay exact up to 2^53.
 
 use aspen_client::{ChangeSet, DryRun, Image, Item, LeaseId, Record, WriteOp};
+use aspen_core::ids::Name;
+use aspen_core::state::Schedule;
 use napi::bindgen_prelude::Buffer;
 use napi_derive::napi;
 
@@ -28,7 +30,7 @@ pub struct Written {
     pub revision: i64,
 }
 
-/// The change of one key.
+/// A change to one key.
 #[napi(object, js_name = "Change")]
 pub struct JsChange {
     pub key: Buffer,
@@ -43,8 +45,8 @@ pub struct JsChangeSet {
     pub revision: i64,
     pub time_ms: i64,
     pub changes: Vec<JsChange>,
-    /// A token that resumes after this change set.
-    pub token: String,
+    /// A token that resumes after this change set. Only watches provide one.
+    pub token: Option<String>,
 }
 
 /// Returns a record as an object.
@@ -70,7 +72,7 @@ pub fn items(items: &[Item]) -> Vec<JsItem> {
 }
 
 /// Returns a change set as an object.
-pub fn change_set(set: &ChangeSet, token: String) -> JsChangeSet {
+pub fn change_set(set: &ChangeSet, token: Option<String>) -> JsChangeSet {
     let changes = set.changes.iter().map(|change| JsChange {
         key: change.key.as_bytes().into(),
         before: change.before.as_ref().map(image),
@@ -97,7 +99,7 @@ pub struct JsDryRun {
 #[napi(object, js_name = "Read")]
 pub struct JsRead {
     pub key: Buffer,
-    pub version: i64,
+    pub version: Option<i64>,
 }
 
 /// A key that a function wrote. It has no value if it was deleted or only its TTL changed.
@@ -107,17 +109,52 @@ pub struct JsWrite {
     pub value: Option<Buffer>,
 }
 
-/// Returns what a function did as an object.
-pub fn dry_run(did: &DryRun) -> JsDryRun {
-    let reads = did.reads.iter();
-    let reads = reads
-        .map(|(key, version)| JsRead { key: key.as_bytes().into(), version: version.get() as i64 });
-    let writes = did.writes.iter().map(|write| JsWrite {
+/// Returns a function's effects as an object.
+pub fn dry_run(effects: &DryRun) -> JsDryRun {
+    let reads = effects.reads.iter();
+    let reads = reads.map(|(key, version)| JsRead {
+        key: key.as_bytes().into(),
+        version: (version.get() > 0).then(|| version.get() as i64),
+    });
+    let writes = effects.writes.iter().map(|write| JsWrite {
         key: write.key().as_bytes().into(),
         value: match write {
             WriteOp::Set { value, .. } => Some(value.as_bytes().into()),
             WriteOp::Delete { .. } | WriteOp::Expire { .. } => None,
         },
     });
-    JsDryRun { reads: reads.collect(), writes: writes.collect(), log: did.log.clone() }
+    JsDryRun { reads: reads.collect(), writes: writes.collect(), log: effects.log.clone() }
+}
+
+/// One page of a scan.
+#[napi(object, js_name = "ScanPage")]
+pub struct JsScanPage {
+    pub items: Vec<JsItem>,
+    pub revision: Option<i64>,
+    pub next: Option<String>,
+}
+
+/// A scheduled call.
+#[napi(object, js_name = "Schedule")]
+pub struct JsSchedule {
+    pub name: String,
+    pub component: String,
+    pub function: String,
+    pub key: Buffer,
+    pub due_ms: Option<i64>,
+    pub every_ms: Option<i64>,
+    pub runs: i64,
+}
+
+/// Returns a schedule as an object.
+pub fn schedule((name, schedule): &(Name, Schedule)) -> JsSchedule {
+    JsSchedule {
+        name: name.to_string(),
+        component: schedule.call.component.to_string(),
+        function: schedule.call.function.clone(),
+        key: schedule.call.key.as_bytes().into(),
+        due_ms: (!schedule.is_paused()).then(|| schedule.due.get() as i64),
+        every_ms: schedule.every_ms.map(u64::cast_signed),
+        runs: schedule.runs as i64,
+    }
 }

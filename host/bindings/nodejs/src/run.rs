@@ -1,13 +1,15 @@
 //! Runs futures as JavaScript promises that an [`Abort`] can cancel.
 
 use std::future::pending;
-use std::time::Duration;
 
-use aspen_bindings::{Detail, Failure};
+use aspen_client::{Error, ErrorKind};
 use napi::bindgen_prelude::{Env, PromiseRaw, ToNapiValue};
 use napi_derive::napi;
 use serde_json::json;
 use tokio_real::{self as tokio, sync::watch};
+
+/// The promise that an operation returns.
+pub type Reply<'env, T> = napi::Result<PromiseRaw<'env, T>>;
 
 /// Cancels pending operations. Requests already sent may still be applied.
 #[napi]
@@ -29,14 +31,10 @@ impl Abort {
 }
 
 /// Runs an operation and returns its promise.
-pub fn run<'env, T, F>(
-    env: &'env Env,
-    abort: Option<&Abort>,
-    work: F,
-) -> napi::Result<PromiseRaw<'env, T>>
+pub fn run<'env, T, F>(env: &'env Env, abort: Option<&Abort>, work: F) -> Reply<'env, T>
 where
     T: ToNapiValue + Send + 'static,
-    F: Future<Output = Result<T, Failure>> + Send + 'static,
+    F: Future<Output = Result<T, Error>> + Send + 'static,
 {
     let aborted = abort.map(|abort| abort.0.subscribe());
     env.spawn_future(async move {
@@ -50,25 +48,15 @@ where
         tokio::select! {
             biased;
             done = work => done.map_err(to_error),
-            () = aborted => Err(to_error(Failure::new("Aborted", "the operation was aborted"))),
+            () = aborted => Err(to_error(Error::new(ErrorKind::OutcomeUnknown, "aborted"))),
         }
     })
 }
 
 /// Creates an error whose message is a JSON object.
-pub fn to_error(failure: Failure) -> napi::Error {
-    let Failure { name, message, detail } = failure;
-    let (keys, log) = match detail {
-        Detail::None => (vec![], vec![]),
-        Detail::Keys(keys) => (keys, vec![]),
-        Detail::Log(log) => (vec![], log),
-    };
-    let error = json!({ "name": name, "message": message, "keys": keys, "log": log });
+pub fn to_error(error: Error) -> napi::Error {
+    let keys: Vec<_> = error.conflicts().iter().map(|it| it.key.as_bytes()).collect();
+    let (kind, message) = (error.kind().name(), error.to_string());
+    let error = json!({ "kind": kind, "message": message, "keys": keys, "log": error.log() });
     napi::Error::from_reason(error.to_string())
-}
-
-/// Converts JavaScript milliseconds to a duration.
-pub fn milliseconds(ms: f64) -> Result<Duration, Failure> {
-    let refused = |_| Failure::invalid(format!("{ms} is not a time in milliseconds"));
-    Duration::try_from_secs_f64(ms / 1000.0).map_err(refused)
 }

@@ -2,29 +2,25 @@
 
 use std::sync::Arc;
 
-use aspen_client::{Expectation, Key, KeyRange, Revision, Value};
-use napi::bindgen_prelude::{Buffer, Env, PromiseRaw};
+use aspen_bindings::expiry;
+use aspen_client::{Key, Revision, Value};
+use napi::bindgen_prelude::{Buffer, Env};
 use napi_derive::napi;
-use tokio_real::sync::Mutex;
 
-use crate::client::expiry_of;
-use crate::run::{Abort, run, to_error};
+use crate::arguments::{Expected, Range};
+use crate::run::{Abort, Reply, run, to_error};
 
 /// A transaction's retry state.
 #[napi]
-pub struct Attempts(pub(crate) Arc<Mutex<aspen_client::Attempts>>);
+pub struct Attempts(pub(crate) Arc<aspen_bindings::Attempts>);
 
 #[napi]
 impl Attempts {
     /// Begins the next attempt.
     #[napi]
-    pub fn begin<'env>(
-        &self,
-        env: &'env Env,
-        abort: Option<&Abort>,
-    ) -> napi::Result<PromiseRaw<'env, Transaction>> {
+    pub fn begin<'env>(&self, env: &'env Env, abort: Option<&Abort>) -> Reply<'env, Transaction> {
         let attempts = self.0.clone();
-        run(env, abort, async move { Ok(Transaction(attempts.lock().await.begin().await?)) })
+        run(env, abort, async move { Ok(Transaction(attempts.begin().await?)) })
     }
 
     /// Finishes an attempt; `has_failed` means that the callback threw. Resolves to false if its
@@ -36,16 +32,9 @@ impl Attempts {
         transaction: &Transaction,
         has_failed: bool,
         abort: Option<&Abort>,
-    ) -> napi::Result<PromiseRaw<'env, bool>> {
+    ) -> Reply<'env, bool> {
         let (attempts, transaction) = (self.0.clone(), transaction.0.clone());
-        run(env, abort, async move {
-            let result = if has_failed { Err(transaction.abort("")) } else { Ok(()) };
-            match attempts.lock().await.end(&transaction, result).await {
-                Ok(reply) => Ok(reply.is_some()),
-                Err(_) if has_failed => Ok(true),
-                Err(error) => Err(error.into()),
-            }
-        })
+        run(env, abort, async move { attempts.end(&transaction, has_failed).await })
     }
 }
 
@@ -68,7 +57,7 @@ impl Transaction {
         env: &'env Env,
         key: Buffer,
         abort: Option<&Abort>,
-    ) -> napi::Result<PromiseRaw<'env, Option<Buffer>>> {
+    ) -> Reply<'env, Option<Buffer>> {
         let (transaction, key) = (self.0.clone(), key.to_vec());
         run(env, abort, async move {
             Ok(transaction.get(key).await?.map(|value| value.as_bytes().into()))
@@ -79,14 +68,13 @@ impl Transaction {
     pub fn scan<'env>(
         &self,
         env: &'env Env,
-        prefix: Buffer,
-        limit: u32,
+        range: Range,
+        limit: Option<u32>,
         abort: Option<&Abort>,
-    ) -> napi::Result<PromiseRaw<'env, Vec<Pair>>> {
-        let (transaction, range) = (self.0.clone(), KeyRange::prefix(prefix.to_vec()));
+    ) -> Reply<'env, Vec<Pair>> {
+        let (transaction, range) = (self.0.clone(), range.convert());
         run(env, abort, async move {
-            let found =
-                transaction.scan(range, Some(limit as usize).filter(|limit| *limit > 0)).await?;
+            let found = transaction.scan(range, limit.map(|limit| limit as usize)).await?;
             let pair = |(key, value): (Key, Value)| Pair {
                 key: key.as_bytes().into(),
                 value: value.as_bytes().into(),
@@ -96,7 +84,7 @@ impl Transaction {
     }
 
     #[napi]
-    pub fn set(&self, key: Buffer, value: Buffer) {
+    pub fn put(&self, key: Buffer, value: Buffer) {
         self.0.put(key, value);
     }
 
@@ -108,51 +96,42 @@ impl Transaction {
 
 /// A transaction builder.
 #[napi]
-pub struct Chain(pub(crate) Arc<aspen_bindings::Chain>);
+pub struct Builder(pub(crate) Arc<aspen_bindings::Builder>);
 
 #[napi]
-impl Chain {
-    /// Expects a key's version or mod revision. If neither is given, expects the key to be absent.
+impl Builder {
     #[napi]
-    pub fn read(
-        &self,
-        key: Buffer,
-        version: Option<i64>,
-        mod_revision: Option<i64>,
-    ) -> napi::Result<()> {
-        let expected = match (version, mod_revision) {
-            (Some(version), _) => version.cast_unsigned().into(),
-            (None, Some(revision)) => Revision::new(revision.cast_unsigned()).into(),
-            (None, None) => Expectation::Absent,
-        };
-        self.0.add(|parts| parts.expect(key, expected)).map_err(to_error)
+    pub fn expect(&self, expected: Expected) -> napi::Result<()> {
+        self.0.add(|txn| txn.expect(&expected.key, expected.expectation())).map_err(to_error)
     }
 
     #[napi]
-    pub fn write(
+    pub fn expect_unchanged(&self, range: Range, since: i64) -> napi::Result<()> {
+        let since = Revision::new(since.cast_unsigned());
+        self.0.add(|txn| txn.expect_unchanged(range.convert(), since)).map_err(to_error)
+    }
+
+    #[napi]
+    pub fn put(
         &self,
         key: Buffer,
         value: Buffer,
         ttl_ms: Option<f64>,
-        lease_name: Option<String>,
+        lease_id: Option<String>,
     ) -> napi::Result<()> {
-        let expiry = expiry_of(ttl_ms, lease_name).map_err(to_error)?;
-        self.0.add(|parts| parts.put_expiring(key, value, expiry)).map_err(to_error)
+        let expiry = expiry(ttl_ms, lease_id.as_deref()).map_err(to_error)?;
+        self.0.add(|txn| txn.put_expiring(key, value, expiry)).map_err(to_error)
     }
 
     #[napi]
     pub fn delete(&self, key: Buffer) -> napi::Result<()> {
-        self.0.add(|parts| parts.delete(key)).map_err(to_error)
+        self.0.add(|txn| txn.delete(key)).map_err(to_error)
     }
 
     /// Resolves to the commit revision.
     #[napi]
-    pub fn commit<'env>(
-        &self,
-        env: &'env Env,
-        abort: Option<&Abort>,
-    ) -> napi::Result<PromiseRaw<'env, i64>> {
-        let chain = self.0.clone();
-        run(env, abort, async move { Ok(chain.commit().await? as i64) })
+    pub fn commit<'env>(&self, env: &'env Env, abort: Option<&Abort>) -> Reply<'env, i64> {
+        let builder = self.0.clone();
+        run(env, abort, async move { Ok(builder.commit().await? as i64) })
     }
 }

@@ -1,7 +1,7 @@
 /**
- * Types for `client.component('echo')`. Written by `aspen client-gen --lang typescript`: make them again instead of changing them.
+ * Types for `client.component('echo')`, generated from the WIT world `example:echo/echo`.
  *
- * Made from the WIT world `example:echo/echo`.
+ * Do not edit. Regenerate with `aspen function client-gen --lang typescript`.
  */
 
 /** The integers, with their smallest and largest values. */
@@ -98,7 +98,7 @@ export type Echo = {
   /**
    * Returns the amount unless a problem is given.
    *
-   * @throws {FunctionError} with a value of the type `Problem`
+   * @throws {FunctionError} with a value of type `Problem`
    */
   check(cents: Cents, problem: Problem | undefined): Cents;
   /**

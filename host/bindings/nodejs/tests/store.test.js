@@ -1,4 +1,4 @@
-// The store inside of a process: no cluster is needed. The component `bank` is a file in the directory ASPEN_COMPONENTS.
+// Tests the embedded store. The `bank` component must be in ASPEN_COMPONENTS.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, beforeEach, test } from 'node:test';
 
-import { Closed, InvalidRequest, OpenError, open } from 'aspen';
+import { Closed, InvalidArgument, FailedPrecondition, open } from 'aspen';
 
 const directories = mkdtempSync(join(tmpdir(), 'aspen-'));
 after(() => rmSync(directories, { recursive: true }));
@@ -17,10 +17,13 @@ beforeEach(() => {
   directory = join(directories, String((count += 1)));
 });
 
-test('a store has what it had when it is opened again', async () => {
+test('data survives reopening', async () => {
   const first = await open(directory, { shards: 3 });
   await first.put('a', '1');
-  await first.upload('bank', readFileSync(join(process.env.ASPEN_COMPONENTS ?? '', 'bank')));
+  await first.functions.upload(
+    'bank',
+    readFileSync(join(process.env.ASPEN_COMPONENTS ?? '', 'bank')),
+  );
   await first.call('bank', 'open', ['ada', 100n], { key: 'account/ada' });
   await first.close();
   await assert.rejects(first.get('a'), Closed);
@@ -30,23 +33,29 @@ test('a store has what it had when it is opened again', async () => {
   await again.close();
 });
 
-test('a directory that cannot be opened says why', async () => {
+test('an open error includes the cause', async () => {
   for (const shards of [0, 1.5, 257]) await assert.rejects(open(directory, { shards }), RangeError);
-  await assert.rejects(open(''), InvalidRequest);
+  await assert.rejects(open(''), InvalidArgument);
   assert(!existsSync(directory));
   const client = await open(directory);
-  await assert.rejects(open(directory), (error) => error instanceof OpenError && /is in use/.test(error.message));
+  await assert.rejects(
+    open(directory),
+    (error) => error instanceof FailedPrecondition && /is in use/.test(error.message),
+  );
   await client.close();
   writeFileSync(join(directory, 'node.json'), '{');
   await assert.rejects(open(directory), /is corrupt/);
 });
 
-test('a process that dies or forgets to close loses nothing', async () => {
+test('an unclean exit loses no data', async () => {
   const begin = `
     import { open } from 'aspen';
     const client = await open(process.argv[1]);
     await client.put('a', '1');`;
-  for (const [end, signal] of [['process.kill(process.pid, 9); await new Promise(() => {})', 'SIGKILL'], ['', null]]) {
+  for (const [end, signal] of [
+    ['process.kill(process.pid, 9); await new Promise(() => {})', 'SIGKILL'],
+    ['', null],
+  ]) {
     const args = ['--input-type=module', '-e', begin + end, directory];
     const run = spawnSync(process.execPath, args, { timeout: 60_000, encoding: 'utf8' });
     assert.deepEqual([run.signal, run.stderr], [signal, '']);

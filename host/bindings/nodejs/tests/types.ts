@@ -1,4 +1,4 @@
-// Programs that must pass the compiler, and calls that must not. Nobody runs this.
+// Code that must compile, and calls that must not. This file is never executed.
 import { connect, type Client, type Item, type Written } from 'aspen';
 
 import type { Echo, Point, Rights } from './echo.js';
@@ -13,7 +13,10 @@ export async function good(client: Client): Promise<Written> {
 export async function typed(client: Client): Promise<Point[]> {
   const echo = client.component<Echo>('echo');
   const rights: Rights = await echo.call('rights', [{ grantAll: true }], { key: 'k' });
-  await echo.call('figure', [{ tag: 'dot', val: { x: 1, y: 2 } }], { key: 'k', across: rights.read === true });
+  await echo.call('figure', [{ tag: 'dot', val: { x: 1, y: 2 } }], {
+    key: 'k',
+    crossShard: rights.read === true,
+  });
   // @ts-expect-error: cents are a bigint
   await echo.call('check', [5, undefined], { key: 'k' });
   // @ts-expect-error: there is no such case
@@ -26,7 +29,7 @@ export async function typed(client: Client): Promise<Point[]> {
 export async function bad(client: Client): Promise<void> {
   // @ts-expect-error: a value is bytes or text
   await client.put('a', 1);
-  // @ts-expect-error: a call names its key
+  // @ts-expect-error: a call requires a key
   await client.call('bank', 'open', ['ada', 1]);
   // @ts-expect-error: the record may be missing
   (await client.get('a')).value;

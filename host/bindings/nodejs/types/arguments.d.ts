@@ -9,21 +9,48 @@ export function isObject(value: unknown): value is {
 };
 /**
  * @param {unknown} value
- * @param {string} wanted
+ * @param {string} expected
  * @param {string} [name] The argument or the option.
  * @returns {never}
  */
-export function wrong(value: unknown, wanted: string, name?: string): never;
+export function typeError(value: unknown, expected: string, name?: string): never;
 /** Returns a view of binary data; `undefined` for any other value. @param {unknown} value */
 export function binary(value: unknown): Buffer<ArrayBufferLike> | undefined;
 /** Returns the bytes of a key or a value. @param {unknown} text */
 export function bytes(text: unknown): Buffer<ArrayBufferLike>;
-/** Returns a path that is given as a string or a `file:` URL. @param {unknown} value @param {string} name */
+/**
+ * Returns a path that is given as a string or a `file:` URL.
+ *
+ * @param {unknown} value
+ * @param {string} name
+ */
 export function pathOf(value: unknown, name: string): string;
-/** Returns the limit of a scan; 0 means none. @param {unknown} limit */
-export function limitOf(limit: unknown): number;
-/** Returns the start of a watch as text. @param {unknown} start */
+/** @param {unknown} value @param {string} name */
+export function natural(value: unknown, name: string, max?: number): number;
+/** @param {unknown} limit */
+export function limitOf(limit: unknown): number | undefined;
+/** Converts a prefix or a range. @param {unknown} keys */
+export function rangeOf(keys: unknown): {
+    start: Buffer<ArrayBufferLike>;
+    isPrefix: boolean;
+    end?: undefined;
+} | {
+    start: Buffer<ArrayBufferLike>;
+    end: Buffer<ArrayBufferLike> | undefined;
+    isPrefix: boolean;
+};
+/** Returns a read mode and its operand. @param {unknown} at */
+export function readAtOf(at: unknown): {
+    mode: string;
+    operand: number;
+};
+/** Formats the start position of a watch. @param {unknown} start */
 export function startOf(start: unknown): string | undefined;
+/** @param {unknown} key @param {import('./types.js').Expected} expected */
+export function expectationOf(key: unknown, expected: import("./types.js").Expected): {
+    [x: string]: number | Buffer<ArrayBufferLike> | undefined;
+    key: Buffer<ArrayBufferLike>;
+};
 /**
  * Checks the options of a method, and that no argument follows them. An option that is `undefined`
  * counts as absent.
@@ -36,5 +63,5 @@ export function startOf(start: unknown): string | undefined;
  * @returns {T}
  */
 export function checkOptions<T extends object>(method: string, options: T, known: (keyof T & string)[], extra: unknown[]): T;
-/** Refuses arguments after the last parameter of a method. @param {string} method @param {unknown[]} extra */
+/** Rejects extra arguments. @param {string} method @param {unknown[]} extra */
 export function checkNoMore(method: string, extra: unknown[]): void;

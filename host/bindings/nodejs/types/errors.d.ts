@@ -1,51 +1,45 @@
 /**
- * Makes a class of an error that the Rust half throws: its text is an object in JSON.
+ * Errors: one subclass of {@link AspenError} for each error kind.
  *
- * @internal
- * @param {any} error
- * @returns {Error}
- */
-export function toError(error: any): Error;
-/**
- * What can go wrong. Every error of the cluster is an {@link AspenError}; a value that a function cannot take is a `TypeError`
- * or a `RangeError`.
+ * Only {@link OutcomeUnknown} can follow a write that was applied. An argument that cannot be
+ * converted causes a `TypeError` or a `RangeError`.
  *
  * @module
  */
-/** An operation did not succeed. */
+/** The base class of all Aspen errors. */
 export class AspenError extends Error {
     /** @param {string} message */
     constructor(message: string);
 }
-/** No node answered in time. A write may still be applied, once. */
-export class Unreachable extends AspenError {
+/** An argument is invalid or exceeds a limit. */
+export class InvalidArgument extends AspenError {
 }
-/** The store in a directory cannot be opened: it is in use, corrupt, or of another version. */
-export class OpenError extends AspenError {
+/** The cluster could not be reached in time. Nothing was written, so a retry is safe. */
+export class Unavailable extends AspenError {
 }
-/** The session ended during a write, and nobody knows whether it was applied. */
-export class OutcomeUnknown extends AspenError {
-}
-/** The ticket's key lacks a permission, or no node knows the key. */
-export class AccessDenied extends AspenError {
-}
-/** A key, a value or another argument is outside of its limits. Nothing was sent. */
-export class InvalidRequest extends AspenError {
-}
-/** The cluster refused the request. Nothing was written. */
-export class Refused extends AspenError {
-}
-/** There is no such component or function. */
+/** The alias, component, function or lease does not exist. */
 export class NotFound extends AspenError {
 }
-/** Changes that were asked for are not kept any more: begin with a scan. */
+/** The write may or may not have been applied. Retry only if it is idempotent. */
+export class OutcomeUnknown extends AspenError {
+}
+/** The client is not authenticated or does not have the required permission. */
+export class PermissionDenied extends AspenError {
+}
+/** A quota, budget or capacity limit was exceeded. */
+export class ResourceExhausted extends AspenError {
+}
+/** The requested history is no longer retained. Restart from a new scan. */
 export class Compacted extends AspenError {
 }
-/** The client is closed, or the transaction is over. A write that was in progress may still have been applied. */
+/** The operation is not possible in the current state; for example, the store is in use. */
+export class FailedPrecondition extends AspenError {
+}
+/** The client, transaction or consumer is closed. */
 export class Closed extends AspenError {
 }
-/** Inside of a transaction: what it read has changed. Let it pass, and the transaction runs again. */
-export class Changed extends AspenError {
+/** An unexpected error that indicates a bug or a version mismatch. */
+export class Internal extends AspenError {
 }
 /** Keys have changed since they were read. Nothing was written. */
 export class Conflict extends AspenError {
@@ -54,26 +48,26 @@ export class Conflict extends AspenError {
      * @param {Buffer[]} keys
      */
     constructor(message: string, keys: Buffer[]);
-    /** The keys. */
+    /** The conflicting keys, if known. */
     keys: Buffer<ArrayBufferLike>[];
 }
-/** The function returned its error case. It wrote nothing. */
+/** The function returned an error. Nothing was written. */
 export class FunctionError extends AspenError {
     /**
      * @param {string} message
      * @param {any} value
      */
     constructor(message: string, value: any);
-    /** What the function returned. */
+    /** The error value that the function returned. */
     value: any;
 }
-/** The function failed: it panicked, or used all its fuel. It wrote nothing. */
+/** The function panicked or exceeded a limit, such as its fuel. Nothing was written. */
 export class FunctionFault extends AspenError {
     /**
      * @param {string} message
      * @param {string[]} log
      */
     constructor(message: string, log: string[]);
-    /** The lines that the function logged; the last one tells the cause. */
+    /** The function's log lines. The last line gives the cause. */
     log: string[];
 }

@@ -15,24 +15,24 @@ export function encodeArguments({ name, params }: Signature, values: readonly un
  */
 export function decodeResult(bytes: Buffer, type: Type | undefined): any;
 /**
- * Returns a name of WIT as JavaScript writes it: `unit-price` is `unitPrice`.
+ * Converts a WIT name to camel case: `unit-price` becomes `unitPrice`.
  *
  * @param {string} name
  */
 export function camel(name: string): string;
 /**
- * A type as Rust's serde writes it: `"U8"`, `{ "List": "U8" }`.
+ * A type as serialized by serde: `"U8"`, `{ "List": "U8" }`.
  */
 export type Type = any;
 /**
- * A type as Rust's serde writes it: `"U8"`, `{ "List": "U8" }`.
+ * A type as serialized by serde: `"U8"`, `{ "List": "U8" }`.
  */
 export type Field = {
     name: string;
     ty: Type;
 };
 /**
- * A type as Rust's serde writes it: `"U8"`, `{ "List": "U8" }`.
+ * A type as serialized by serde: `"U8"`, `{ "List": "U8" }`.
  */
 export type Signature = {
     name: string;

@@ -1,52 +1,50 @@
-//! The client: connecting, keys, calls, leases.
+//! The native client: connections, keys, streams, leases and functions.
 
-use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use aspen_bindings::{CallKind, Connection, Ran, Stream, lease, watch_from};
-use aspen_client::{Expiry, KeyRange, Manifest, ReadAt, ScanOptions};
+use aspen_bindings::{
+    CallKind, CallResult, Connection, Invocation, Stream, expectation, first_run, lease,
+    milliseconds, precondition,
+};
+use aspen_client::{Error, ErrorKind};
 use aspen_core::function::{FunctionSignature, Type};
-use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyTuple};
+use pyo3::types::{IntoPyDict, PyTuple};
 
-use crate::failure::Failure;
-use crate::records::{bytes_of, dry_run, make, record};
-use crate::run::{Answer, EventLoop, ProcessLocal, answer, run};
-use crate::streams::{Scan, Watch};
-use crate::transaction::{Attempts, Chain};
-use crate::values::{arguments, maybe};
+use crate::arguments::{
+    At, Data, Expected, Expiry, Range, ScanArguments, to_range, to_read_at, to_scan,
+};
+use crate::records::{dry_run, instance, items, record, schedule};
+use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run};
+use crate::streams::{Feed, Scan, Versions};
+use crate::transaction::{Attempts, Builder};
+use crate::values::{arguments, write_optional};
 
-/// A client of a cluster, or of a store in this process.
+/// A client for a cluster or an embedded store.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Client {
-    connection: ProcessLocal<Arc<Connection>>,
-    /// Cached manifests of the components called so far, by alias.
-    manifests: Arc<Mutex<HashMap<String, Arc<Manifest>>>>,
-}
+pub struct Client(ProcessLocal<Arc<Connection>>);
 
-type Loop<'a, 'py> = Option<&'a Bound<'py, EventLoop>>;
+/// A function's signature, which the package caches.
+#[pyclass(frozen, module = "aspen._aspen")]
+pub struct Signature(Arc<FunctionSignature>);
 
-/// Converts Python seconds to a duration.
-pub fn seconds(seconds: f64) -> PyResult<Duration> {
-    let refused = |_| PyValueError::new_err(format!("{seconds:?} is not a time in seconds"));
-    Duration::try_from_secs_f64(seconds).map_err(refused)
-}
+/// A component, a signature, a key and the function's arguments.
+type Target<'py> = (String, Bound<'py, Signature>, Data, Bound<'py, PyTuple>);
 
 /// Connects with a ticket string.
 #[pyfunction]
-#[pyo3(signature = (ticket, timeout, event_loop))]
 pub fn connect(
     py: Python<'_>,
-    ticket: &str,
-    timeout: Option<f64>,
+    ticket: String,
+    timeout_ms: Option<f64>,
     event_loop: Loop<'_, '_>,
-) -> PyResult<Py<PyAny>> {
-    let (ticket, limit) = (ticket.to_owned(), timeout.map(seconds).transpose()?);
-    run(py, event_loop, async move { Ok(client(Connection::connect(&ticket, limit).await?)) })
+) -> Reply {
+    run(py, event_loop, async move {
+        Ok(plain(Client(shared(Connection::connect(&ticket, timeout_ms).await?))))
+    })
 }
 
 /// The first process that opened a store. Its state and function threads do not survive a fork.
@@ -54,59 +52,47 @@ static OPENED_BY: AtomicU32 = AtomicU32::new(0);
 
 /// Opens the store in a directory, or creates one with the given shard count.
 #[pyfunction]
-#[pyo3(signature = (directory, shards, event_loop))]
-pub fn open(
-    py: Python<'_>,
-    directory: PathBuf,
-    shards: u16,
-    event_loop: Loop<'_, '_>,
-) -> PyResult<Py<PyAny>> {
-    let here = std::process::id();
-    let first = OPENED_BY.compare_exchange(0, here, Ordering::Relaxed, Ordering::Relaxed);
-    if first.is_err_and(|first| first != here) {
-        let text = "the process was forked after a store was opened: a process that \
-            multiprocessing starts by \"spawn\" can open one";
-        return Err(Failure::new("OpenError", text).into_error(py));
+pub fn open(py: Python<'_>, directory: PathBuf, shards: u16, event_loop: Loop<'_, '_>) -> Reply {
+    let process = std::process::id();
+    let first = OPENED_BY.compare_exchange(0, process, Ordering::Relaxed, Ordering::Relaxed);
+    if first.is_err_and(|first| first != process) {
+        let message = "cannot open a store in a forked process whose parent has opened one; \
+            use the \"spawn\" start method of multiprocessing";
+        return Err(exception(py, Error::new(ErrorKind::FailedPrecondition, message)));
     }
-    run(py, event_loop, async move { Ok(client(Connection::open(directory, shards).await?)) })
-}
-
-fn client(connection: Connection) -> Answer {
-    let connection = ProcessLocal::new(Arc::new(connection));
-    answer(move |py| Ok(Py::new(py, Client { connection, manifests: Arc::default() })?.into_any()))
-}
-
-impl Client {
-    /// Returns the client, if it can be used.
-    fn open(&self, py: Python<'_>) -> PyResult<aspen_client::Client> {
-        Ok(self.connection.get(py)?.client())
-    }
+    run(py, event_loop, async move {
+        Ok(plain(Client(shared(Connection::open(directory, shards).await?))))
+    })
 }
 
 #[pymethods]
 impl Client {
-    fn close(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> PyResult<Py<PyAny>> {
-        let connection = self.connection.here().cloned();
+    fn close(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
+        let connection = self.0.here().cloned();
         run(py, event_loop, async move {
             if let Some(connection) = connection {
                 connection.close().await;
             }
-            Ok(answer(|py| Ok(py.None())))
+            Ok(plain(()))
         })
     }
 
-    fn get(
-        &self,
-        py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, key) = (self.open(py)?, bytes_of(key)?);
+    fn get(&self, py: Python<'_>, key: Data, at: At, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            let found = client.get(key).await?;
-            Ok(answer(move |py| match &found {
-                Some(found) => Ok(record(py, found)?.unbind()),
-                None => Ok(py.None()),
+            let found = client.get_at(key.0, to_read_at(at)?).await?;
+            Ok(defer(move |py| found.map(|it| record(py, &it)).transpose()?.into_py_any(py)))
+        })
+    }
+
+    fn get_many(&self, py: Python<'_>, keys: Vec<Data>, at: At, event_loop: Loop<'_, '_>) -> Reply {
+        let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
+        let client = self.0.get(py)?.client();
+        run(py, event_loop, async move {
+            let found = client.get_many(keys, to_read_at(at)?).await?.records;
+            Ok(defer(move |py| {
+                let records = found.into_iter().map(|it| it.map(|it| record(py, &it)).transpose());
+                records.collect::<PyResult<Vec<_>>>()?.into_py_any(py)
             }))
         })
     }
@@ -114,257 +100,254 @@ impl Client {
     fn put(
         &self,
         py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        value: &Bound<'_, PyAny>,
-        expiry: (Option<f64>, Option<String>),
+        key: Data,
+        value: Data,
+        expiry: Expiry,
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, key, value) = (self.open(py)?, bytes_of(key)?, bytes_of(value)?);
-        let expiry = expiry_of(py, expiry)?;
+    ) -> Reply {
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            let written = client.put_expiring(key, value, expiry).await?;
-            let (version, revision) = (written.version.get(), written.revision.get());
-            Ok(answer(move |py| Ok(make(py, "Written", (version, revision))?.unbind())))
+            let expiry = aspen_bindings::expiry(expiry.0, expiry.1.as_deref())?;
+            let written = client.put_expiring(key.0, value.0, expiry).await?;
+            let fields = (written.version.get(), written.revision.get());
+            Ok(defer(move |py| Ok(instance(py, "Written", fields)?.unbind())))
         })
     }
 
-    fn delete(
-        &self,
-        py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, key) = (self.open(py)?, bytes_of(key)?);
+    fn delete(&self, py: Python<'_>, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
+        run(py, event_loop, async move { Ok(plain(client.delete(key.0).await?.version.get() > 0)) })
+    }
+
+    fn delete_range(&self, py: Python<'_>, range: Range, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            let existed = client.delete(key).await?.version.get() > 0;
-            Ok(answer(move |py| Ok(existed.into_pyobject(py)?.to_owned().into_any().unbind())))
+            Ok(plain(client.delete_range(to_range(range), |_| {}).await?))
         })
     }
 
-    fn delete_prefix(
-        &self,
-        py: Python<'_>,
-        prefix: &Bound<'_, PyAny>,
-        event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, range) = (self.open(py)?, KeyRange::prefix(bytes_of(prefix)?));
+    fn scan(&self, py: Python<'_>, scan: ScanArguments, event_loop: Loop<'_, '_>) -> Reply {
+        let connection = self.0.get(py)?.clone();
         run(py, event_loop, async move {
-            let removed = client.delete_range(range, |_| {}).await?;
-            Ok(answer(move |py| Ok(removed.into_pyobject(py)?.into_any().unbind())))
+            Ok(plain(Scan(shared(to_scan(scan)?.stream(connection).await?))))
         })
     }
 
-    fn scan(
-        &self,
-        py: Python<'_>,
-        prefix: &Bound<'_, PyAny>,
-        limit: usize,
-        flags: (bool, bool, bool),
-        event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (connection, prefix) = (self.connection.get(py)?.clone(), bytes_of(prefix)?);
-        let (reverse, keys_only, snapshot) = flags;
-        let options = ScanOptions::default()
-            .limit((limit > 0).then_some(limit))
-            .reverse(reverse)
-            .keys_only(keys_only)
-            .at(if snapshot { ReadAt::Snapshot } else { ReadAt::Latest });
+    fn scan_page(&self, py: Python<'_>, scan: ScanArguments, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            let scan = Stream::scan(connection, prefix, options).await?;
-            Ok(answer(move |py| Ok(Py::new(py, Scan::new(scan))?.into_any())))
+            let page = to_scan(scan)?.page(&client).await?;
+            let revision = page.revision.map(|revision| revision.get());
+            let next = page.next.map(|token| token.to_string());
+            Ok(defer(move |py| {
+                Ok(instance(py, "ScanPage", (items(py, &page.items)?, revision, next))?.unbind())
+            }))
+        })
+    }
+
+    fn versions(&self, py: Python<'_>, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let connection = self.0.get(py)?.clone();
+        run(py, event_loop, async move {
+            Ok(plain(Versions(shared(Stream::versions(connection, &key.0)?))))
         })
     }
 
     fn watch(
         &self,
         py: Python<'_>,
-        prefix: &Bound<'_, PyAny>,
-        from: Option<String>,
+        range: Range,
+        start: Option<String>,
         before: bool,
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (connection, prefix) = (self.connection.get(py)?.clone(), bytes_of(prefix)?);
+    ) -> Reply {
+        let connection = self.0.get(py)?.clone();
         run(py, event_loop, async move {
-            let from = watch_from(from.as_deref())?;
-            let watch = Stream::watch(connection, prefix, from, before).await?;
-            Ok(answer(move |py| Ok(Py::new(py, Watch::new(watch))?.into_any())))
+            let watch = Stream::watch(connection, to_range(range), start, before).await?;
+            Ok(plain(Feed(shared(watch))))
         })
     }
 
-    fn transaction(&self, py: Python<'_>) -> PyResult<Chain> {
-        Ok(Chain::new(&self.open(py)?))
+    fn scan_and_watch(&self, py: Python<'_>, range: Range, event_loop: Loop<'_, '_>) -> Reply {
+        let connection = self.0.get(py)?.clone();
+        run(py, event_loop, async move {
+            let (found, watch) = Stream::scan_and_watch(connection, to_range(range)).await?;
+            Ok(defer(move |py| (items(py, &found)?, Feed(shared(watch))).into_py_any(py)))
+        })
     }
 
-    fn attempts(&self, py: Python<'_>) -> PyResult<Attempts> {
-        Ok(Attempts::new(self.open(py)?.attempts()))
-    }
-
-    fn upload(
+    fn consumer(
         &self,
         py: Python<'_>,
         name: String,
-        component: &Bound<'_, PyAny>,
+        range: Range,
+        options: (Option<String>, bool, Option<f64>),
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let component = bytes_of(component)?;
-        let (client, manifests) = (self.open(py)?, self.manifests.clone());
+    ) -> Reply {
+        let (range, (start, before, takeover_ms)) = (to_range(range), options);
+        let connection = self.0.get(py)?.clone();
         run(py, event_loop, async move {
-            let hash = client.functions().upload(&name, component).await?;
-            manifests.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
-            Ok(answer(move |py| Ok(hash.to_string().into_pyobject(py)?.into_any().unbind())))
+            let consumer =
+                Stream::consumer(connection, &name, range, start.as_deref(), before, takeover_ms)?;
+            Ok(plain(Feed(shared(consumer))))
         })
+    }
+
+    fn transaction(&self, py: Python<'_>) -> PyResult<Builder> {
+        Ok(Builder(shared(aspen_bindings::Builder::new(&self.0.get(py)?.client()))))
+    }
+
+    fn attempts(&self, py: Python<'_>) -> PyResult<Attempts> {
+        Ok(Attempts(shared(aspen_bindings::Attempts::new(&self.0.get(py)?.client()))))
     }
 
     fn grant_lease(
         &self,
         py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        ttl: f64,
+        key: Data,
+        ttl_ms: f64,
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, key, ttl) = (self.open(py)?, bytes_of(key)?, seconds(ttl)?);
+    ) -> Reply {
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            let lease = client.leases().grant(key, ttl).await?.id.to_string();
-            Ok(answer(move |py| Ok(lease.into_pyobject(py)?.into_any().unbind())))
+            Ok(plain(client.leases().grant(key.0, milliseconds(ttl_ms)?).await?.id.to_string()))
         })
     }
 
-    fn keep_alive(
+    fn keep_alive(&self, py: Python<'_>, id: String, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
+        run(py, event_loop, async move {
+            client.leases().keep_alive(lease(&id)?).await?;
+            Ok(plain(()))
+        })
+    }
+
+    fn revoke_lease(&self, py: Python<'_>, id: String, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
+        run(py, event_loop, async move { Ok(plain(client.leases().revoke(lease(&id)?).await?)) })
+    }
+
+    fn upload(
         &self,
         py: Python<'_>,
-        lease: &str,
+        alias: String,
+        component: Data,
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, lease) = (self.open(py)?, read_lease(py, lease)?);
+    ) -> Reply {
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            client.leases().keep_alive(lease).await?;
-            Ok(answer(|py| Ok(py.None())))
+            Ok(plain(client.functions().upload(&alias, component.0).await?.to_string()))
         })
     }
 
-    fn revoke_lease(
-        &self,
-        py: Python<'_>,
-        lease: &str,
-        event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, lease) = (self.open(py)?, read_lease(py, lease)?);
+    /// Returns the name, the WIT declaration and the signature of each function.
+    fn describe(&self, py: Python<'_>, component: String, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            let keys = client.leases().revoke(lease).await?;
-            Ok(answer(move |py| Ok(keys.into_pyobject(py)?.into_any().unbind())))
+            let functions = client.functions().describe(&component).await?.functions.into_iter();
+            let functions =
+                functions.map(|it| (it.name.clone(), it.to_string(), Signature(Arc::new(it))));
+            Ok(plain(functions.collect::<Vec<_>>()))
         })
     }
 
-    /// Gets the functions of a component, which `call` needs.
-    fn learn(
-        &self,
-        py: Python<'_>,
-        component: String,
-        event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, manifests) = (self.open(py)?, self.manifests.clone());
-        run(py, event_loop, async move {
-            let manifest = client.functions().describe(&component).await?;
-            let functions: Vec<String> =
-                manifest.functions.iter().map(ToString::to_string).collect();
-            let mut known = manifests.lock().unwrap_or_else(PoisonError::into_inner);
-            known.insert(component, Arc::new(manifest));
-            drop(known);
-            Ok(answer(move |py| Ok(functions.into_pyobject(py)?.into_any().unbind())))
-        })
-    }
-
-    /// Returns true if `call` can be used for a function.
-    fn knows(&self, component: &str, function: &str) -> bool {
-        self.find(component, function).is_some()
-    }
-
-    /// Calls a function. `how` is `call`, `across`, `dry-run`, or `query` with a maximum staleness
-    /// in seconds.
-    #[allow(clippy::too_many_arguments, reason = "the classes of the package name them")]
     fn call(
         &self,
         py: Python<'_>,
-        component: String,
-        function: &str,
-        key: &Bound<'_, PyAny>,
-        args: &Bound<'_, PyTuple>,
-        how: (String, Option<f64>),
+        target: Target<'_>,
+        kind: String,
+        at: At,
+        expected: Vec<Expected>,
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (client, key, manifests) = (self.open(py)?, bytes_of(key)?, self.manifests.clone());
-        let signature = self.find(&component, function).ok_or_else(|| {
-            let text = format!("{component} has no function {function}");
-            Failure::new("NotFound", text).into_error(py)
-        })?;
-        let args = arguments(&signature, args)?;
-        let kind = match &*how.0 {
-            "query" => CallKind::Query(how.1.map(seconds).transpose()?),
-            "across" => CallKind::CrossShardCall,
-            "dry-run" => CallKind::DryRun,
-            _ => CallKind::Call,
+    ) -> Reply {
+        let signature = target.1.get().0.clone();
+        let call = invocation(target)?;
+        let read = |(key, version, revision): Expected| {
+            precondition(key.0, expectation(version, revision))
         };
+        let reads: Result<_, _> = expected.into_iter().map(read).collect();
+        let client = self.0.get(py)?.client();
         run(py, event_loop, async move {
-            let called =
-                aspen_bindings::call(&client, kind, &component, &signature.name, &key, &args);
-            let (ok, err) = match &signature.result {
-                Some(Type::Result(ok, err)) => (ok.as_deref().cloned(), err.as_deref().cloned()),
-                other => (other.clone(), None),
-            };
-            match called.await {
-                Ok(Ran { value: Ok(value), did }) => Ok(answer(move |py| {
-                    let value = maybe(py, value.as_ref(), ok.as_ref())?;
-                    let value = match &did {
-                        Some(did) => dry_run(py, value, did)?,
-                        None => value,
-                    };
-                    Ok(value.unbind())
-                })),
-                Ok(Ran { value: Err(error), .. }) => {
-                    let text = format!("{component} {} returned an error", signature.name);
-                    let value =
-                        answer(move |py| Ok(maybe(py, error.as_ref(), err.as_ref())?.unbind()));
-                    Err(Failure::function_error(text, value))
-                }
-                Err(error) => {
-                    if ["Refused", "NotFound"].contains(&error.name) {
-                        // The alias may now point to a component with different types.
-                        manifests.lock().unwrap_or_else(PoisonError::into_inner).remove(&component);
-                    }
-                    Err(error.into())
-                }
-            }
+            let result =
+                call.run(&client, CallKind::parse(&kind, to_read_at(at)?, reads?)?).await?;
+            Ok(defer(move |py| return_value(py, &call.component, &signature, result)))
+        })
+    }
+
+    fn schedule(
+        &self,
+        py: Python<'_>,
+        target: Target<'_>,
+        name: String,
+        first: (f64, bool),
+        every_ms: Option<f64>,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let call = invocation(target)?;
+        let client = self.0.get(py)?.client();
+        run(py, event_loop, async move {
+            Ok(plain(call.schedule(&client, &name, first_run(first.0, first.1)?, every_ms).await?))
+        })
+    }
+
+    fn unschedule(
+        &self,
+        py: Python<'_>,
+        name: String,
+        key: Data,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let client = self.0.get(py)?.client();
+        run(
+            py,
+            event_loop,
+            async move { Ok(plain(client.functions().unschedule(&name, key.0).await?)) },
+        )
+    }
+
+    fn schedules(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get(py)?.client();
+        run(py, event_loop, async move {
+            let all = client.functions().schedules().await?;
+            Ok(defer(move |py| {
+                all.iter().map(|it| schedule(py, it)).collect::<PyResult<Vec<_>>>()?.into_py_any(py)
+            }))
         })
     }
 }
 
-impl Client {
-    /// Looks up a function in the cached manifest by its WIT or Python name.
-    fn find(&self, component: &str, function: &str) -> Option<FunctionSignature> {
-        let known = self.manifests.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_it =
-            |it: &&FunctionSignature| it.name == function || it.name.replace('-', "_") == function;
-        known.get(component)?.functions.iter().find(is_it).cloned()
-    }
+fn shared<T>(object: T) -> ProcessLocal<Arc<T>> {
+    ProcessLocal::new(Arc::new(object))
 }
 
-/// Converts a TTL or a lease to an expiry.
-pub fn expiry_of(py: Python<'_>, (ttl, lease): (Option<f64>, Option<String>)) -> PyResult<Expiry> {
-    match (ttl, lease) {
-        (None, None) => Ok(Expiry::Never),
-        (Some(ttl), None) => Ok(aspen_client::ttl(seconds(ttl)?)),
-        (None, Some(lease)) => Ok(read_lease(py, &lease)?.into()),
-        (Some(_), Some(_)) => {
-            Err(PyTypeError::new_err("a key has a time to live or a lease, not both"))
+fn invocation((component, signature, key, args): Target<'_>) -> PyResult<Invocation> {
+    let signature = &signature.get().0;
+    let args = arguments(signature, &args)?;
+    Ok(Invocation { component, function: signature.name.clone(), key: key.0, args })
+}
+
+/// Converts a function's return value, or raises its error case as a `FunctionError`.
+fn return_value(
+    py: Python<'_>,
+    component: &str,
+    signature: &FunctionSignature,
+    result: CallResult,
+) -> Reply {
+    let (ok, err) = match &signature.result {
+        Some(Type::Result(ok, err)) => (ok.as_deref(), err.as_deref()),
+        other => (other.as_ref(), None),
+    };
+    let value = match result.value {
+        Ok(value) => write_optional(py, value.as_ref(), ok)?,
+        Err(payload) => {
+            let class = py.import("aspen.errors")?.getattr(ErrorKind::FunctionError.name())?;
+            let message = format!("{component} {} returned an error", signature.name);
+            let fields =
+                [("value", write_optional(py, payload.as_ref(), err)?)].into_py_dict(py)?;
+            return Err(PyErr::from_value(class.call((message,), Some(&fields))?));
         }
+    };
+    match result.effects {
+        Some(effects) => Ok(dry_run(py, value, &effects)?.unbind()),
+        None => Ok(value.unbind()),
     }
-}
-
-fn read_lease(py: Python<'_>, text: &str) -> PyResult<aspen_client::Lease> {
-    lease(text).map_err(|error| Failure::from(error).into_error(py))
-}
-
-/// Creates a `bytes` object.
-pub fn to_bytes(py: Python<'_>, bytes: &[u8]) -> Py<PyAny> {
-    PyBytes::new(py, bytes).into_any().unbind()
 }

@@ -5,13 +5,13 @@
 //! operation outlives the interpreter, and that using a client inherited through a fork is an
 //! error.
 
-mod failure;
 mod run;
-mod values;
+mod arguments;
 mod records;
-mod client;
-mod streams;
+mod values;
 mod transaction;
+mod streams;
+mod client;
 
 use pyo3::prelude::*;
 
@@ -20,13 +20,8 @@ use pyo3::prelude::*;
 fn _aspen(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<run::EventLoop>()?;
     module.add_class::<client::Client>()?;
-    module.add_class::<streams::Scan>()?;
-    module.add_class::<streams::Watch>()?;
-    module.add_class::<transaction::Attempts>()?;
-    module.add_class::<transaction::Chain>()?;
-    module.add_class::<transaction::Transaction>()?;
     module.add_function(wrap_pyfunction!(client::connect, module)?)?;
     module.add_function(wrap_pyfunction!(client::open, module)?)?;
     module.add_function(wrap_pyfunction!(run::running_tasks, module)?)?;
-    module.add_function(wrap_pyfunction!(run::end, module)?)
+    module.add_function(wrap_pyfunction!(run::shutdown, module)?)
 }

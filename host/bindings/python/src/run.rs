@@ -11,27 +11,54 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use aspen_client::{Error, ErrorKind};
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use tokio_real::runtime::{Builder, Handle, Runtime};
 use tokio_real::task::AbortHandle;
 
-use crate::failure::Failure;
+/// The event loop of an asyncio client; `None` for a blocking client.
+pub type Loop<'a, 'py> = Option<&'a Bound<'py, EventLoop>>;
+
+/// An operation's result, or an asyncio future for it.
+pub type Reply = PyResult<Py<PyAny>>;
 
 /// A result that is converted to a Python object once the interpreter is available.
-pub type Answer = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send>;
+pub type Deferred = Box<dyn for<'py> FnOnce(Python<'py>) -> Reply + Send>;
 
-/// Wraps a conversion closure in an `Answer`.
-pub fn answer(
-    make: impl for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send + 'static,
-) -> Answer {
-    Box::new(make)
+/// Defers a conversion.
+pub fn defer(convert: impl for<'py> FnOnce(Python<'py>) -> Reply + Send + 'static) -> Deferred {
+    Box::new(convert)
+}
+
+/// Defers the default conversion of a value.
+pub fn plain(value: impl for<'py> IntoPyObject<'py> + Send + 'static) -> Deferred {
+    defer(move |py| value.into_py_any(py))
+}
+
+/// Creates the exception in `aspen.errors` that is named after the error's kind.
+pub fn exception(py: Python<'_>, error: Error) -> PyErr {
+    let create = || {
+        let class = py.import("aspen.errors")?.getattr(error.kind().name())?;
+        let exception = class.call1((error.to_string(),))?;
+        match error.kind() {
+            ErrorKind::Conflict => {
+                let keys: Vec<_> = error.conflicts().iter().map(|it| it.key.as_bytes()).collect();
+                exception.setattr("keys", keys)?;
+            }
+            ErrorKind::FunctionFault => exception.setattr("log", error.log())?,
+            _ => {}
+        }
+        Ok(PyErr::from_value(exception))
+    };
+    create().unwrap_or_else(|error: PyErr| error)
 }
 
 /// The interval at which a blocking wait checks for signals such as Ctrl-C.
-const SIGNALS_EVERY: Duration = Duration::from_millis(50);
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long operations have to stop when the interpreter exits.
-const END_WAIT: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An object tied to the process that created it. Its threads and connections do not survive a
 /// fork.
@@ -54,8 +81,8 @@ impl<T> ProcessLocal<T> {
     /// Returns the object, or an error in a forked process.
     pub fn get(&self, py: Python<'_>) -> PyResult<&T> {
         let text =
-            "the process was forked after the client connected: reconnect in the new process";
-        self.here().ok_or_else(|| Failure::new("Closed", text).into_error(py))
+            "the process was forked after the client connected; reconnect in the child process";
+        self.here().ok_or_else(|| exception(py, Error::new(ErrorKind::Closed, text)))
     }
 }
 
@@ -74,9 +101,9 @@ static THREADS: Mutex<Threads> = Mutex::new(Threads::None);
 enum Threads {
     None,
     /// The runtime of the process with this id. It is unusable after a fork.
-    Of(u32, Runtime),
+    Running(u32, Runtime),
     /// The interpreter is exiting.
-    Ended,
+    Stopped,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -86,29 +113,32 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns a handle to this process's runtime, starting it on first use.
 fn threads(py: Python<'_>) -> PyResult<Handle> {
     let mut threads = lock(&THREADS);
-    if let Threads::Of(process, runtime) = &*threads
+    if let Threads::Running(process, runtime) = &*threads
         && *process == std::process::id()
     {
         return Ok(runtime.handle().clone());
     }
-    if matches!(*threads, Threads::Ended) {
-        return Err(Failure::new("Closed", "the interpreter ends").into_error(py));
+    if matches!(*threads, Threads::Stopped) {
+        return Err(exception(
+            py,
+            Error::new(ErrorKind::Closed, "the interpreter is shutting down"),
+        ));
     }
     let runtime =
         Builder::new_multi_thread().worker_threads(2).enable_all().thread_name("aspen").build()?;
     let handle = runtime.handle().clone();
     // The parent's threads do not exist here, so they cannot be joined.
-    mem::forget(mem::replace(&mut *threads, Threads::Of(std::process::id(), runtime)));
+    mem::forget(mem::replace(&mut *threads, Threads::Running(std::process::id(), runtime)));
     Ok(handle)
 }
 
 /// Stops all operations before the interpreter exits. Called by `atexit`.
 #[pyfunction]
-pub fn end(py: Python<'_>) {
-    let before = mem::replace(&mut *lock(&THREADS), Threads::Ended);
+pub fn shutdown(py: Python<'_>) {
+    let before = mem::replace(&mut *lock(&THREADS), Threads::Stopped);
     match before {
-        Threads::Of(process, runtime) if process == std::process::id() => {
-            py.detach(|| runtime.shutdown_timeout(END_WAIT));
+        Threads::Running(process, runtime) if process == std::process::id() => {
+            py.detach(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT));
         }
         other => mem::forget(other),
     }
@@ -121,13 +151,9 @@ pub fn running_tasks(py: Python<'_>) -> PyResult<usize> {
 }
 
 /// Runs `work`. Returns an asyncio future if given an event loop, and the result otherwise.
-pub fn run<F>(
-    py: Python<'_>,
-    event_loop: Option<&Bound<'_, EventLoop>>,
-    work: F,
-) -> PyResult<Py<PyAny>>
+pub fn run<F>(py: Python<'_>, event_loop: Loop<'_, '_>, work: F) -> PyResult<Py<PyAny>>
 where
-    F: Future<Output = Result<Answer, Failure>> + Send + 'static,
+    F: Future<Output = Result<Deferred, Error>> + Send + 'static,
 {
     let threads = threads(py)?;
     match event_loop {
@@ -138,7 +164,7 @@ where
 
 fn wait<F>(py: Python<'_>, threads: &Handle, work: F) -> PyResult<Py<PyAny>>
 where
-    F: Future<Output = Result<Answer, Failure>> + Send + 'static,
+    F: Future<Output = Result<Deferred, Error>> + Send + 'static,
 {
     let (sender, mut receiver) = mpsc::channel();
     let task = threads.spawn(async move {
@@ -147,7 +173,7 @@ where
     });
     loop {
         let (back, done) = py.detach(move || {
-            let done = receiver.recv_timeout(SIGNALS_EVERY);
+            let done = receiver.recv_timeout(SIGNAL_INTERVAL);
             (receiver, done)
         });
         receiver = back;
@@ -155,16 +181,19 @@ where
             Ok(done) => return finish(py, done),
             Err(RecvTimeoutError::Timeout) => py.check_signals().inspect_err(|_| task.abort())?,
             Err(RecvTimeoutError::Disconnected) => {
-                return Err(Failure::new("Closed", "the operation was ended").into_error(py));
+                return Err(exception(
+                    py,
+                    Error::new(ErrorKind::OutcomeUnknown, "the operation was interrupted"),
+                ));
             }
         }
     }
 }
 
-fn finish(py: Python<'_>, done: Result<Answer, Failure>) -> PyResult<Py<PyAny>> {
+fn finish(py: Python<'_>, done: Result<Deferred, Error>) -> PyResult<Py<PyAny>> {
     match done {
-        Ok(answer) => answer(py),
-        Err(failure) => Err(failure.into_error(py)),
+        Ok(convert) => convert(py),
+        Err(error) => Err(exception(py, error)),
     }
 }
 
@@ -176,7 +205,7 @@ pub struct EventLoop {
 }
 
 /// An asyncio future and its result.
-type Completion = (Py<PyAny>, Result<Answer, Failure>);
+type Completion = (Py<PyAny>, Result<Deferred, Error>);
 
 #[pymethods]
 impl EventLoop {
@@ -185,7 +214,7 @@ impl EventLoop {
         EventLoop { event_loop, done: Mutex::default() }
     }
 
-    /// Hands the results over, on the loop's thread.
+    /// Completes the futures. Runs on the loop's thread.
     fn drain(&self, py: Python<'_>) -> PyResult<()> {
         let done = mem::take(&mut *lock(&self.done));
         for (future, result) in done {
@@ -205,16 +234,16 @@ impl EventLoop {
 impl EventLoop {
     fn begin<F>(this: &Bound<'_, EventLoop>, threads: &Handle, work: F) -> PyResult<Py<PyAny>>
     where
-        F: Future<Output = Result<Answer, Failure>> + Send + 'static,
+        F: Future<Output = Result<Deferred, Error>> + Send + 'static,
     {
         let py = this.py();
         let future = this.get().event_loop.call_method0(py, "create_future")?;
-        let (this, of_task) = (this.clone().unbind(), future.clone_ref(py));
+        let (this, task_future) = (this.clone().unbind(), future.clone_ref(py));
         let task = threads.spawn(async move {
             let result = work.await;
             let is_first = {
                 let mut done = lock(&this.get().done);
-                done.push((of_task, result));
+                done.push((task_future, result));
                 done.len() == 1
             };
             if is_first {

@@ -2,63 +2,37 @@
 
 use std::sync::Arc;
 
-use aspen_client::{Expectation, Revision};
+use aspen_bindings::expectation;
+use aspen_client::{ClientTransaction, Revision};
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::PyList;
-use tokio_real::sync::Mutex;
 
-use crate::client::{expiry_of, to_bytes};
-use crate::failure::Failure;
-use crate::records::bytes_of;
-use crate::run::{EventLoop, ProcessLocal, answer, run};
-
-type Loop<'a, 'py> = Option<&'a Bound<'py, EventLoop>>;
+use crate::arguments::{Data, Expected, Expiry, Range, to_range};
+use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run};
 
 /// A transaction's retry state.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Attempts(ProcessLocal<Arc<Mutex<aspen_client::Attempts>>>);
-
-impl Attempts {
-    pub fn new(attempts: aspen_client::Attempts) -> Attempts {
-        Attempts(ProcessLocal::new(Arc::new(Mutex::new(attempts))))
-    }
-}
+pub struct Attempts(pub ProcessLocal<Arc<aspen_bindings::Attempts>>);
 
 #[pymethods]
 impl Attempts {
-    /// Begins the next attempt.
-    fn begin(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> PyResult<Py<PyAny>> {
+    fn begin(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
         let attempts = self.0.get(py)?.clone();
         run(py, event_loop, async move {
-            let transaction = attempts.lock().await.begin().await?;
-            Ok(answer(move |py| {
-                Ok(Py::new(py, Transaction(ProcessLocal::new(transaction)))?.into_any())
-            }))
+            Ok(plain(Transaction(ProcessLocal::new(attempts.begin().await?))))
         })
     }
 
-    /// Finishes an attempt; `has_failed` means that the callback raised. Returns the commit
-    /// revision, `None` if its reads were invalidated and it must be retried, or 0 if the exception
-    /// should propagate.
     fn end(
         &self,
         py: Python<'_>,
         transaction: &Bound<'_, Transaction>,
         has_failed: bool,
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (attempts, transaction) =
-            (self.0.get(py)?.clone(), transaction.get().0.get(py)?.clone());
-        run(py, event_loop, async move {
-            let result = if has_failed { Err(transaction.abort("")) } else { Ok(()) };
-            let ended = attempts.lock().await.end(&transaction, result).await;
-            let revision = match ended {
-                Ok(reply) => reply.map(|reply| reply.revision.get()),
-                Err(_) if has_failed => Some(0),
-                Err(error) => return Err(error.into()),
-            };
-            Ok(answer(move |py| Ok(revision.into_pyobject(py)?.into_any().unbind())))
-        })
+    ) -> Reply {
+        let attempts = self.0.get(py)?.clone();
+        let transaction = transaction.get().0.get(py)?.clone();
+        run(py, event_loop, async move { Ok(plain(attempts.end(&transaction, has_failed).await?)) })
     }
 }
 
@@ -68,110 +42,79 @@ pub struct Transaction(ProcessLocal<aspen_client::Transaction>);
 
 #[pymethods]
 impl Transaction {
-    fn get(
-        &self,
-        py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (transaction, key) = (self.0.get(py)?.clone(), bytes_of(key)?);
+    fn get(&self, py: Python<'_>, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let transaction = self.0.get(py)?.clone();
         run(py, event_loop, async move {
-            let value = transaction.get(key).await?;
-            Ok(answer(move |py| {
-                Ok(value.map_or_else(|| py.None(), |value| to_bytes(py, value.as_bytes())))
-            }))
+            let value = transaction.get(key.0).await?;
+            Ok(defer(move |py| value.as_ref().map(|value| value.as_bytes()).into_py_any(py)))
         })
     }
 
     fn scan(
         &self,
         py: Python<'_>,
-        prefix: &Bound<'_, PyAny>,
-        limit: usize,
+        range: Range,
+        limit: Option<usize>,
         event_loop: Loop<'_, '_>,
-    ) -> PyResult<Py<PyAny>> {
-        let (transaction, range) =
-            (self.0.get(py)?.clone(), aspen_client::KeyRange::prefix(bytes_of(prefix)?));
+    ) -> Reply {
+        let transaction = self.0.get(py)?.clone();
         run(py, event_loop, async move {
-            let found = transaction.scan(range, Some(limit).filter(|limit| *limit > 0)).await?;
-            Ok(answer(move |py| {
-                let pair = |(key, value): &(aspen_client::Key, aspen_client::Value)| {
-                    (to_bytes(py, key.as_bytes()), to_bytes(py, value.as_bytes()))
-                };
-                Ok(PyList::new(py, found.iter().map(pair))?.into_any().unbind())
+            let found = transaction.scan(to_range(range), limit).await?;
+            Ok(defer(move |py| {
+                let pairs = found.iter().map(|(key, value)| (key.as_bytes(), value.as_bytes()));
+                pairs.collect::<Vec<_>>().into_py_any(py)
             }))
         })
     }
 
-    fn set(
-        &self,
-        py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        value: &Bound<'_, PyAny>,
-    ) -> PyResult<()> {
-        self.0.get(py)?.put(bytes_of(key)?, bytes_of(value)?);
+    fn put(&self, py: Python<'_>, key: Data, value: Data) -> PyResult<()> {
+        self.0.get(py)?.put(key.0, value.0);
         Ok(())
     }
 
-    fn delete(&self, py: Python<'_>, key: &Bound<'_, PyAny>) -> PyResult<()> {
-        self.0.get(py)?.delete(bytes_of(key)?);
+    fn delete(&self, py: Python<'_>, key: Data) -> PyResult<()> {
+        self.0.get(py)?.delete(key.0);
         Ok(())
     }
 }
 
 /// A transaction builder.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Chain(ProcessLocal<Arc<aspen_bindings::Chain>>);
+pub struct Builder(pub ProcessLocal<Arc<aspen_bindings::Builder>>);
 
-impl Chain {
-    pub fn new(client: &aspen_client::Client) -> Chain {
-        Chain(ProcessLocal::new(Arc::new(aspen_bindings::Chain::new(client))))
+impl Builder {
+    fn add(
+        &self,
+        py: Python<'_>,
+        step: impl FnOnce(ClientTransaction) -> ClientTransaction,
+    ) -> PyResult<()> {
+        self.0.get(py)?.add(step).map_err(|error| exception(py, error))
     }
 }
 
 #[pymethods]
-impl Chain {
-    /// Expects a key's version or mod revision. If neither is given, expects the key to be absent.
-    fn read(
-        &self,
-        py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        version: Option<u64>,
-        mod_revision: Option<u64>,
-    ) -> PyResult<()> {
-        let expected = match (version, mod_revision) {
-            (Some(version), _) => version.into(),
-            (None, Some(revision)) => Revision::new(revision).into(),
-            (None, None) => Expectation::Absent,
-        };
-        let key = bytes_of(key)?;
-        let added = self.0.get(py)?.add(|parts| parts.expect(key, expected));
-        added.map_err(|error| Failure::from(error).into_error(py))
+impl Builder {
+    fn expect(&self, py: Python<'_>, expected: Expected) -> PyResult<()> {
+        let (key, version, mod_revision) = expected;
+        self.add(py, |txn| txn.expect(key.0, expectation(version, mod_revision)))
     }
 
-    fn write(
-        &self,
-        py: Python<'_>,
-        key: &Bound<'_, PyAny>,
-        value: &Bound<'_, PyAny>,
-        expiry: (Option<f64>, Option<String>),
-    ) -> PyResult<()> {
-        let (key, value, expiry) = (bytes_of(key)?, bytes_of(value)?, expiry_of(py, expiry)?);
-        let added = self.0.get(py)?.add(|parts| parts.put_expiring(key, value, expiry));
-        added.map_err(|error| Failure::from(error).into_error(py))
+    fn expect_unchanged(&self, py: Python<'_>, range: Range, since: u64) -> PyResult<()> {
+        self.add(py, |txn| txn.expect_unchanged(to_range(range), Revision::new(since)))
     }
 
-    fn delete(&self, py: Python<'_>, key: &Bound<'_, PyAny>) -> PyResult<()> {
-        let key = bytes_of(key)?;
-        let added = self.0.get(py)?.add(|parts| parts.delete(key));
-        added.map_err(|error| Failure::from(error).into_error(py))
+    fn put(&self, py: Python<'_>, key: Data, value: Data, expiry: Expiry) -> PyResult<()> {
+        let expiry = aspen_bindings::expiry(expiry.0, expiry.1.as_deref());
+        let expiry = expiry.map_err(|error| exception(py, error))?;
+        self.add(py, |txn| txn.put_expiring(key.0, value.0, expiry))
     }
 
-    fn commit(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> PyResult<Py<PyAny>> {
-        let chain = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
-            let revision = chain.commit().await?;
-            Ok(answer(move |py| Ok(revision.into_pyobject(py)?.into_any().unbind())))
-        })
+    fn delete(&self, py: Python<'_>, key: Data) -> PyResult<()> {
+        self.add(py, |txn| txn.delete(key.0))
+    }
+
+    fn commit(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
+        let builder = self.0.get(py)?.clone();
+        run(py, event_loop, async move { Ok(plain(builder.commit().await?)) })
     }
 }

@@ -23,43 +23,46 @@ use pyo3::types::{
     PyString, PyTuple,
 };
 
-use crate::records::{binary, make};
+use crate::arguments::binary;
+use crate::records::instance;
 
 type Object<'py> = Bound<'py, PyAny>;
 
 /// Reads the arguments of a function.
 pub fn arguments(signature: &FunctionSignature, given: &Bound<'_, PyTuple>) -> PyResult<Vec<Val>> {
-    let (wanted, found) = (signature.params.len(), given.len());
-    if wanted != found {
+    let (expected, found) = (signature.params.len(), given.len());
+    if expected != found {
         return Err(PyTypeError::new_err(format!(
-            "{signature}: takes {wanted} arguments, got {found}"
+            "{signature}: expected {expected} arguments, got {found}"
         )));
     }
     let read = |(param, object): (&Field, Object<'_>)| {
-        read(&object, &param.ty).map_err(|error| inside(&param.name, error, object.py()))
+        read(&object, &param.ty).map_err(|error| with_path(&param.name, error, object.py()))
     };
     signature.params.iter().zip(given.iter()).map(read).collect()
 }
 
 /// Adds the path to an error.
-fn inside(place: &str, error: PyErr, py: Python<'_>) -> PyErr {
-    let text = format!("{place}: {}", error.value(py));
-    match error.is_instance_of::<PyOverflowError>(py) {
-        true => PyOverflowError::new_err(text),
-        false if error.is_instance_of::<PyTypeError>(py) => PyTypeError::new_err(text),
-        false => PyValueError::new_err(text),
+fn with_path(path: &str, error: PyErr, py: Python<'_>) -> PyErr {
+    let text = format!("{path}: {}", error.value(py));
+    if error.is_instance_of::<PyOverflowError>(py) {
+        PyOverflowError::new_err(text)
+    } else if error.is_instance_of::<PyTypeError>(py) {
+        PyTypeError::new_err(text)
+    } else {
+        PyValueError::new_err(text)
     }
 }
 
-fn wrong<T>(object: &Object<'_>, wanted: impl std::fmt::Display) -> PyResult<T> {
-    Err(PyTypeError::new_err(format!("expected {wanted}, not {}", object.get_type().name()?)))
+fn type_error<T>(object: &Object<'_>, expected: impl std::fmt::Display) -> PyResult<T> {
+    Err(PyTypeError::new_err(format!("expected {expected}, not {}", object.get_type().name()?)))
 }
 
 fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
     Ok(match ty {
         Type::Bool => match object.cast::<PyBool>() {
             Ok(is_true) => Val::Bool(is_true.is_true()),
-            Err(_) => return wrong(object, "bool"),
+            Err(_) => return type_error(object, "bool"),
         },
         Type::S8 => Val::S8(integer(object, ty)?),
         Type::U8 => Val::U8(integer(object, ty)?),
@@ -73,9 +76,9 @@ fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
         Type::F64 => Val::F64(float(object)?.to_bits()),
         Type::Char => {
             let text = text(object)?;
-            let mut letters = text.chars();
-            match (letters.next(), letters.next()) {
-                (Some(letter), None) => Val::Char(letter),
+            let mut characters = text.chars();
+            match (characters.next(), characters.next()) {
+                (Some(character), None) => Val::Char(character),
                 _ => return Err(PyValueError::new_err("expected one character")),
             }
         }
@@ -85,7 +88,7 @@ fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
             Val::List(each(object, |at| (format!("element {at}"), element.as_ref()), None)?)
         }
         Type::Tuple(parts) => {
-            let part = |at: usize| (format!("part {at}"), parts.get(at).unwrap_or(&Type::Bool));
+            let part = |at: usize| (format!("element {at}"), parts.get(at).unwrap_or(&Type::Bool));
             Val::Tuple(each(object, part, Some(parts.len()))?)
         }
         Type::Record(fields) => record(object, fields)?,
@@ -104,9 +107,10 @@ where
     // `__index__` marks the integers of other libraries, such as NumPy's.
     let is_integer = object.is_instance_of::<PyInt>() || object.hasattr("__index__")?;
     if object.is_instance_of::<PyBool>() || !is_integer {
-        return wrong(object, format!("int ({ty})"));
+        return type_error(object, format!("int ({ty})"));
     }
-    let range = |_| PyOverflowError::new_err(format!("{} is no {ty}", object.as_any()));
+    let range =
+        |_| PyOverflowError::new_err(format!("{} is out of range for {ty}", object.as_any()));
     object.extract::<T>().map_err(|error| range(error.into()))
 }
 
@@ -115,7 +119,7 @@ fn float(object: &Object<'_>) -> PyResult<f64> {
         || object.is_instance_of::<PyInt>()
         || object.is_instance(&object.py().import("numbers")?.getattr("Real")?)?;
     if object.is_instance_of::<PyBool>() || !is_number {
-        return wrong(object, "float");
+        return type_error(object, "float");
     }
     let number: f64 = object.extract()?;
     Ok(if number.is_nan() { f64::NAN } else { number })
@@ -126,7 +130,7 @@ fn single(object: &Object<'_>) -> PyResult<f32> {
     let double = float(object)?;
     let single = double as f32;
     if single.is_infinite() && double.is_finite() {
-        return Err(PyOverflowError::new_err(format!("{double} is not an f32")));
+        return Err(PyOverflowError::new_err(format!("{double} is out of range for f32")));
     }
     Ok(if single.is_nan() { f32::NAN } else { single })
 }
@@ -134,12 +138,12 @@ fn single(object: &Object<'_>) -> PyResult<f32> {
 fn text(object: &Object<'_>) -> PyResult<String> {
     match object.cast::<PyString>() {
         Ok(text) => Ok(text.to_str()?.to_owned()),
-        Err(_) => wrong(object, "str"),
+        Err(_) => type_error(object, "str"),
     }
 }
 
 fn bytes(object: &Object<'_>) -> PyResult<Vec<u8>> {
-    binary(object)?.map_or_else(|| wrong(object, "bytes"), Ok)
+    binary(object)?.map_or_else(|| type_error(object, "bytes"), Ok)
 }
 
 /// Reads the elements of a sequence, which must have length `count` if given.
@@ -148,7 +152,7 @@ fn each<'a>(
     of: impl Fn(usize) -> (String, &'a Type),
     count: Option<usize>,
 ) -> PyResult<Vec<Val>> {
-    // Iteration would yield letters, bytes, keys without their values, or an arbitrary order.
+    // Iteration would yield characters, bytes, keys without their values, or an arbitrary order.
     if object.is_instance_of::<PyString>()
         || object.is_instance_of::<PyBytes>()
         || object.is_instance_of::<PyByteArray>()
@@ -156,18 +160,18 @@ fn each<'a>(
         || object.is_instance_of::<PyFrozenSet>()
         || object.cast::<PyMapping>().is_ok()
     {
-        return wrong(object, "a sequence");
+        return type_error(object, "a sequence");
     }
     let elements = object.try_iter()?.collect::<PyResult<Vec<_>>>()?;
     if let Some(count) = count.filter(|count| *count != elements.len()) {
         return Err(PyValueError::new_err(format!(
-            "expected {count} parts, got {}",
+            "expected {count} elements, got {}",
             elements.len()
         )));
     }
     let element = |(at, object): (usize, &Object<'_>)| {
-        let (place, ty) = of(at);
-        read(object, ty).map_err(|error| inside(&place, error, object.py()))
+        let (path, ty) = of(at);
+        read(object, ty).map_err(|error| with_path(&path, error, object.py()))
     };
     elements.iter().enumerate().map(element).collect()
 }
@@ -189,14 +193,14 @@ fn record(object: &Object<'_>, fields: &[Field]) -> PyResult<Val> {
     for key in given.keys() {
         let key = text(&key)?;
         if !fields.iter().any(|field| python_name(&field.name) == key) {
-            return Err(PyValueError::new_err(format!("there is no field {key}")));
+            return Err(PyValueError::new_err(format!("unknown field {key}")));
         }
     }
     let field = |field: &Field| {
         let name = python_name(&field.name);
         let value = match (given.get_item(&name)?, &field.ty) {
             (Some(found), ty) => {
-                read(&found, ty).map_err(|error| inside(&name, error, object.py()))?
+                read(&found, ty).map_err(|error| with_path(&name, error, object.py()))?
             }
             (None, Type::Option(_)) => Val::Option(None),
             (None, _) => return Err(PyValueError::new_err(format!("field {name} is missing"))),
@@ -208,14 +212,14 @@ fn record(object: &Object<'_>, fields: &[Field]) -> PyResult<Val> {
 
 fn case_of<'a>(given: &str, mut cases: impl Iterator<Item = &'a String>) -> PyResult<String> {
     let found = cases.find(|case| *case == given || python_name(case) == given).cloned();
-    found.ok_or_else(|| PyValueError::new_err(format!("there is no case {given}")))
+    found.ok_or_else(|| PyValueError::new_err(format!("unknown case {given}")))
 }
 
 fn variant(object: &Object<'_>, cases: &[(String, Option<Type>)]) -> PyResult<Val> {
     let (name, value) = match object.cast::<PyTuple>() {
         Ok(pair) if pair.len() == 2 => (text(&pair.get_item(0)?)?, Some(pair.get_item(1)?)),
         _ if object.is_instance_of::<PyString>() => (text(object)?, None),
-        _ => return wrong(object, "(case, value), or the case alone"),
+        _ => return type_error(object, "a case name or (case, value)"),
     };
     let name = case_of(&name, cases.iter().map(|(name, _)| name))?;
     let ty = cases.iter().find(|(case, _)| *case == name).and_then(|(_, ty)| ty.as_ref());
@@ -230,11 +234,15 @@ fn payload(
     match (ty, value) {
         (None, None) => Ok(None),
         (Some(ty), Some(value)) => {
-            let read = read(value, ty).map_err(|error| inside(case, error, value.py()))?;
+            let read = read(value, ty).map_err(|error| with_path(case, error, value.py()))?;
             Ok(Some(Box::new(read)))
         }
-        (Some(ty), None) => Err(PyValueError::new_err(format!("case {case} has a value: {ty}"))),
-        (None, Some(_)) => Err(PyValueError::new_err(format!("case {case} has no value"))),
+        (Some(ty), None) => {
+            Err(PyValueError::new_err(format!("case {case} requires a value of type {ty}")))
+        }
+        (None, Some(_)) => {
+            Err(PyValueError::new_err(format!("case {case} does not accept a value")))
+        }
     }
 }
 
@@ -251,7 +259,7 @@ fn option(object: &Object<'_>, inner: &Type) -> PyResult<Val> {
     let value = match (inner, boxed(object, "Some")?) {
         (_, Some(value)) => value,
         // An inner None would be indistinguishable from the outer None.
-        (Type::Option(_), None) => return wrong(object, "Some(value) or None"),
+        (Type::Option(_), None) => return type_error(object, "Some(value) or None"),
         (_, None) => object.clone(),
     };
     Ok(Val::Option(Some(Box::new(read(&value, inner)?))))
@@ -264,14 +272,14 @@ fn result(object: &Object<'_>, ok: Option<&Type>, err: Option<&Type>) -> PyResul
     match (boxed(object, "Ok")?, boxed(object, "Err")?) {
         (Some(value), _) => Ok(Val::Result(Ok(given(value, "Ok", ok)?))),
         (_, Some(value)) => Ok(Val::Result(Err(given(value, "Err", err)?))),
-        _ => wrong(object, "Ok(value) or Err(value)"),
+        _ => type_error(object, "Ok(value) or Err(value)"),
     }
 }
 
 fn flag_set(object: &Object<'_>, flags: &[String]) -> PyResult<Val> {
     // Iterating `{"read": False}` would set the flag.
     if object.is_instance_of::<PyString>() || object.cast::<PyMapping>().is_ok() {
-        return wrong(object, "a set of str");
+        return type_error(object, "a set of str");
     }
     let mut set = vec![];
     for flag in object.try_iter()? {
@@ -337,7 +345,7 @@ pub fn write<'py>(py: Python<'py>, value: &Val, ty: Option<&Type>) -> PyResult<O
         Val::Option(None) => py.None().into_bound(py),
         Val::Option(Some(value)) => match ty {
             Some(Type::Option(inner)) if matches!(**inner, Type::Option(_)) => {
-                make(py, "Some", (write(py, value, Some(inner))?,))?
+                instance(py, "Some", (write(py, value, Some(inner))?,))?
             }
             Some(Type::Option(inner)) => write(py, value, Some(inner))?,
             _ => write(py, value, None)?,
@@ -360,11 +368,11 @@ fn write_result<'py>(
         Ok(value) => ("Ok", value, ok),
         Err(value) => ("Err", value, err),
     };
-    make(py, class, (maybe(py, value.as_deref(), of)?,))
+    instance(py, class, (write_optional(py, value.as_deref(), of)?,))
 }
 
 /// Converts an optional value to a Python object.
-pub fn maybe<'py>(
+pub fn write_optional<'py>(
     py: Python<'py>,
     value: Option<&Val>,
     ty: Option<&Type>,

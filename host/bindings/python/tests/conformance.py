@@ -1,29 +1,68 @@
-"""Runs `tests/clients/cases.json`, whose path is in ``ASPEN_CASES``: the same steps as the clients in Rust and JavaScript."""
+"""Runs the shared conformance cases in ``ASPEN_CASES`` (`tests/clients/cases.json`)."""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import unittest
-from typing import Any
+from datetime import datetime, timezone
+from typing import Any, Iterable
 
 import aspen
 
 
+#: Reads whose view is lost if its node is killed. An application must restart them.
+VIEW_READS = ["get", "getMany", "scan", "scanAndWatch"]
+
+
+def text(record: aspen.Record | None) -> str | None:
+    return None if record is None else record.value.decode()
+
+
+def pairs(items: Iterable[aspen.Item]) -> Any:
+    return [[key.decode(), text(record)] for key, record in items]
+
+
+def changes(change_set: aspen.ChangeSet) -> Any:
+    return [[key.decode(), text(after)] for key, _, after in change_set.changes]
+
+
+def key_range(keys: Any) -> str | aspen.KeyRange:
+    return keys if isinstance(keys, str) else aspen.KeyRange(*keys)
+
+
 class Steps:
-    """The operations by their names in the cases."""
+    """One method for each operation in the cases."""
+
+    lease: str
+    token: str
+    watched: aspen.Watch
+    worker: aspen.Consumer
 
     def __init__(self, client: aspen.Client) -> None:
         self.client = client
-        self.lease = ""
-        self.watched: aspen.Watch | None = None
+        self.at: dict[str | None, Any] = {
+            None: None,
+            "snapshot": "snapshot",
+            "stale": aspen.Stale(60),
+            "future": aspen.Revision(1 << 40),
+        }
 
     def run(self, step: list[Any]) -> Any:
+        if step[0] in VIEW_READS:
+            with contextlib.suppress(aspen.errors.FailedPrecondition):
+                return getattr(self, step[0])(*step[1])
         return getattr(self, step[0])(*step[1])
 
-    def get(self, key: str) -> str | None:
-        record = self.client.get(key)
-        return None if record is None else record.value.decode()
+    def errorKinds(self) -> list[str]:
+        return sorted(kind.__name__ for kind in aspen.errors.AspenError.__subclasses__())
+
+    def get(self, key: str, at: str | None = None) -> str | None:
+        return text(self.client.get(key, at=self.at[at]))
+
+    def getMany(self, keys: list[str], at: str | None = None) -> Any:
+        return [text(record) for record in self.client.get_many(keys, at=self.at[at])]
 
     def put(self, key: str, value: str) -> int:
         return self.client.put(key, value).version
@@ -31,12 +70,46 @@ class Steps:
     def delete(self, key: str) -> bool:
         return self.client.delete(key)
 
-    def deletePrefix(self, prefix: str) -> int:
-        return self.client.delete_prefix(prefix)
+    def deleteRange(self, keys: Any) -> int:
+        return self.client.delete_range(key_range(keys))
 
-    def scan(self, prefix: str, limit: int, reverse: bool) -> list[list[str]]:
-        found = self.client.scan(prefix, limit=limit, reverse=reverse)
-        return [[key.decode(), record.value.decode()] for key, record in found]
+    def scan(self, keys: Any, options: Any) -> Any:
+        options = options | {"at": self.at[options.get("at")]}
+        return pairs(self.client.scan(key_range(keys), **options))
+
+    def scanPage(self, keys: Any, options: Any) -> Any:
+        page = self.client.scan_page(key_range(keys), **options)
+        self.token = page.next or ""
+        return [pairs(page.items), page.next is not None]
+
+    def resumeScan(self, token: str | None) -> Any:
+        return pairs(self.client.resume_scan(token or self.token))
+
+    def resumeScanPage(self, token: str | None) -> Any:
+        page = self.client.resume_scan_page(token or self.token)
+        return [pairs(page.items), page.next is not None]
+
+    def versions(self, key: str, count: int) -> Any:
+        return [changes(version) for version in self.client.versions(key)][-count:]
+
+    def checkpoint(self, key: str) -> None:
+        *_, last = self.client.versions(key)
+        self.at["revision"] = aspen.Revision(last.revision)
+        self.at["time"] = datetime.fromtimestamp(last.time_ms / 1000, timezone.utc)
+
+    def build(self, operations: Any) -> aspen.TransactionBuilder:
+        builder = self.client.transaction()
+        for name, key, *args in operations:
+            if name == "expectUnchanged":
+                builder.expect_unchanged(key, self.at["revision"].revision)
+            elif name == "expectAbsent":
+                builder.expect_absent(key)
+            else:
+                getattr(builder, name)(key, *args)
+        return builder
+
+    def commit(self, operations: Any) -> None:
+        self.build(operations).commit()
 
     def transact(self, operations: list[list[str]]) -> dict[str, Any]:
         runs = 0
@@ -49,8 +122,8 @@ class Steps:
                 if name == "get":
                     found = transaction.get(key)
                     read.append(None if found is None else found.decode())
-                elif name == "set":
-                    transaction.set(key, *value)
+                elif name == "put":
+                    transaction.put(key, *value)
                 elif name == "delete":
                     transaction.delete(key)
                 elif runs == 1:
@@ -61,30 +134,67 @@ class Steps:
         return {"runs": runs, "read": read}
 
     def grant(self, key: str, ttl_ms: int) -> None:
-        self.lease = self.client.grant_lease(key, ttl_ms / 1000)
+        self.lease = self.client.leases.grant(key, ttl_ms / 1000)
 
     def putLeased(self, key: str, value: str) -> int:
         return self.client.put(key, value, lease=self.lease).version
 
     def keepAlive(self) -> None:
-        self.client.keep_alive(self.lease)
+        self.client.leases.keep_alive(self.lease)
 
     def revoke(self) -> int:
-        return self.client.revoke_lease(self.lease)
+        return self.client.leases.revoke(self.lease)
 
-    def call(self, component: str, name: str, args: list[Any], key: str, across: bool) -> Any:
-        return self.client.call(component, name, *args, key=key, across=across)
+    def call(self, component: str, name: str, args: list[Any], key: str, cross_shard: bool) -> Any:
+        return self.client.call(component, name, *args, key=key, cross_shard=cross_shard)
 
-    def query(self, component: str, name: str, args: list[Any], key: str) -> Any:
-        return self.client.query(component, name, *args, key=key)
+    def callIf(
+        self, component: str, name: str, args: list[Any], key: str, version: int | None
+    ) -> Any:
+        return self.client.call_if(component, name, *args, key=key, expect={key: version})
 
-    def watch(self, prefix: str) -> None:
-        self.watched = self.client.watch(prefix)
+    def query(
+        self, component: str, name: str, args: list[Any], key: str, at: str | None = None
+    ) -> Any:
+        return self.client.query(component, name, *args, key=key, at=self.at[at])
 
-    def next(self) -> list[list[str | None]]:
-        assert self.watched is not None
-        changes = next(self.watched).changes
-        return [[key.decode(), None if after is None else after.value.decode()] for key, _, after in changes]
+    def schedule(
+        self, component: str, name: str, args: list[Any], key: str, schedule: str, every_ms: int
+    ) -> None:
+        self.client.functions.schedule(
+            schedule, component, name, *args, key=key, every=every_ms / 1000
+        )
+
+    def unschedule(self, name: str, key: str) -> bool:
+        return self.client.functions.unschedule(name, key)
+
+    def schedules(self) -> Any:
+        return [
+            [it.name, it.component, it.function, it.key.decode(), it.every_ms, it.runs]
+            for it in self.client.functions.schedules()
+        ]
+
+    def watch(self, prefix: str, token: str | None = None) -> None:
+        self.watched = self.client.watch(prefix, start=token)
+
+    def scanAndWatch(self, prefix: str) -> Any:
+        items, self.watched = self.client.scan_and_watch(prefix)
+        return pairs(items)
+
+    def next(self) -> Any:
+        return changes(next(self.watched))
+
+    def consumer(self, name: str, prefix: str) -> None:
+        self.worker = self.client.consumer(name, prefix, start=self.at["revision"])
+
+    def consume(self) -> Any:
+        return changes(next(self.worker))
+
+    def acknowledge(self, operations: Any) -> None:
+        self.worker.commit(self.build(operations))
+
+    def closeConsumer(self) -> None:
+        self.worker.close()
 
     def fails(self, step: list[Any]) -> str | None:
         try:
@@ -102,10 +212,10 @@ class Conformance(unittest.TestCase):
         with aspen.connect(os.environ["ASPEN_CONNECT"], timeout=60) as client:
             for case in cases:
                 steps = Steps(client)
-                for *step, wanted in case["steps"]:
+                for *step, expected in case["steps"]:
                     found = steps.run(step)
-                    if wanted != "*":
-                        self.assertEqual(found, wanted, f"{case['name']}: {step}")
+                    if expected != "*":
+                        self.assertEqual(found, expected, f"{case['name']}: {step}")
 
 
 if __name__ == "__main__":

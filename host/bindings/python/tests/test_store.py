@@ -1,4 +1,4 @@
-"""The store inside of a process: no cluster is needed. The component `bank` is a file in the directory ``ASPEN_COMPONENTS``."""
+"""Tests the embedded store. The `bank` component must be in ``ASPEN_COMPONENTS``."""
 
 import asyncio
 import os
@@ -26,16 +26,16 @@ class Store(unittest.TestCase):
         args = [sys.executable, "-c", text, str(self.directory)]
         return subprocess.run(args, capture_output=True, text=True, timeout=60)
 
-    def test_store_has_what_it_had_when_it_is_opened_again(self) -> None:
+    def test_data_survives_reopening(self) -> None:
         def fill(t: aspen.Transaction) -> None:
             for n in range(20):
-                t.set(f"n/{n}", str(n))
+                t.put(f"n/{n}", str(n))
 
         with aspen.open(self.directory, shards=3) as client:
             client.put("a", "1")
             client.transact(fill)
             with open(os.path.join(COMPONENTS, "bank"), "rb") as file:
-                client.upload("bank", file.read())
+                client.functions.upload("bank", file.read())
             client.call("bank", "open", "ada", 100, key="account/ada")
         self.assertRaises(errors.Closed, client.get, "a")
         with aspen.open(str(self.directory)) as client:
@@ -49,19 +49,27 @@ class Store(unittest.TestCase):
             client.put("{one}b", "2")
             self.assertEqual(next(client.watch("{one}", start="r0")).changes[0].key, b"{one}b")
 
-    def test_directory_that_cannot_be_opened_says_why(self) -> None:
-        self.assertRaises(errors.InvalidRequest, aspen.open, self.directory, shards=257)
+    def test_open_error_includes_the_cause(self) -> None:
+        self.assertRaises(errors.InvalidArgument, aspen.open, self.directory, shards=257)
         self.assertRaises(OverflowError, aspen.open, self.directory, shards=-1)
-        self.assertRaises(errors.InvalidRequest, aspen.open, "")
+        self.assertRaises(errors.InvalidArgument, aspen.open, "")
         self.assertFalse(self.directory.exists())
-        with aspen.open(self.directory), self.assertRaisesRegex(errors.OpenError, "is in use"):
+        with (
+            aspen.open(self.directory),
+            self.assertRaisesRegex(errors.FailedPrecondition, "is in use"),
+        ):
             aspen.open(self.directory)
-        self.assertRaisesRegex(errors.OpenError, "is not a directory", aspen.open, self.directory / "node.json")
+        self.assertRaisesRegex(
+            errors.FailedPrecondition,
+            "is not a directory",
+            aspen.open,
+            self.directory / "node.json",
+        )
         (self.directory / "node.json").write_text("{")
-        with self.assertRaisesRegex(errors.OpenError, "is corrupt"):
+        with self.assertRaisesRegex(errors.FailedPrecondition, "is corrupt"):
             aspen.open(self.directory)
 
-    def test_process_that_dies_or_forgets_to_close_loses_nothing(self) -> None:
+    def test_unclean_exit_loses_no_data(self) -> None:
         begin = "import aspen, os, sys\nclient = aspen.open(sys.argv[1])\n"
         for name, end in [("killed", "os.kill(os.getpid(), 9)"), ("ended", "print('done')")]:
             done = self.run_python(f"{begin}client.put({name!r}, '1')\n{end}")
@@ -69,7 +77,7 @@ class Store(unittest.TestCase):
             with aspen.open(self.directory) as client:
                 self.assertIsNotNone(client.get(name))
 
-    def test_forked_process_leaves_the_store_alone(self) -> None:
+    def test_forked_process_does_not_affect_the_store(self) -> None:
         done = self.run_python("""
 import aspen, gc, os, sys
 client = aspen.open(sys.argv[1])
@@ -81,7 +89,7 @@ if os.fork() == 0:
         print("closed", flush=True)
     try:
         aspen.open(sys.argv[1] + "-of-child")
-    except aspen.errors.OpenError as error:
+    except aspen.errors.FailedPrecondition as error:
         print("spawn" in str(error), flush=True)
     del client
     gc.collect()
@@ -91,7 +99,7 @@ print(client.put("a", "2").version)
 """)
         self.assertEqual((done.stdout, done.stderr), ("closed\nTrue\n2\n", ""))
 
-    def test_store_that_nobody_holds_closes(self) -> None:
+    def test_unreferenced_store_closes(self) -> None:
         aspen.open(self.directory).put("a", "1")
         with self.reopen() as client:
             self.assertIsNotNone(client.get("a"))
@@ -102,7 +110,7 @@ print(client.put("a", "2").version)
         while True:
             try:
                 return aspen.open(self.directory)
-            except errors.OpenError:
+            except errors.FailedPrecondition:
                 self.assertLess(time.monotonic(), end)
                 time.sleep(0.01)
 
@@ -110,15 +118,18 @@ print(client.put("a", "2").version)
         client = aspen.open(self.directory)
         client.put("a", "1")
         with client.watch("a", start="start") as watch:
-            chain = client.transaction()
+            builder = client.transaction()
             del client
-            chain.write("a", "2").commit()
+            builder.put("a", "2").commit()
             self.assertEqual([next(watch).changes[0].key for _ in range(2)], [b"a", b"a"])
         del watch
         self.reopen().close()
 
-    def test_store_lives_beside_the_sqlite_of_python(self) -> None:
-        with aspen.open(self.directory) as client, sqlite3.connect(self.directory / "mine.db") as mine:
+    def test_store_coexists_with_the_sqlite3_module(self) -> None:
+        with (
+            aspen.open(self.directory) as client,
+            sqlite3.connect(self.directory / "mine.db") as mine,
+        ):
             mine.execute("CREATE TABLE t (k)")
             for n in range(50):
                 mine.execute("INSERT INTO t VALUES (?)", (n,))
@@ -133,7 +144,7 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             async with await aspen.open_async(directory) as client:
                 self.assertEqual((await client.put("a", "1")).version, 1)
 
-    async def test_close_ends_a_waiting_watch_even_if_it_is_cancelled(self) -> None:
+    async def test_close_ends_a_waiting_watch_even_if_it_is_canceled(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             client = await aspen.open_async(directory)
             waiting = asyncio.ensure_future(anext(await client.watch("quiet")))

@@ -22,18 +22,17 @@ const KEYWORDS: &[&str] = &[
 const TYPES: &[&str] = &["bool", "bytes", "float", "int", "list", "set", "str", "tuple"];
 
 /// Additional reserved parameter names, used by every method.
-const PARAMS: &[&str] = &["across", "key", "query", "returned", "self"];
+const PARAMS: &[&str] = &["cross_shard", "key", "query", "returned", "self"];
 
 /// Returns the text of a module.
 pub(super) fn module(module: &Module) -> String {
     let mut out = Writer { module, text: String::new() };
-    let made = format!(
-        "A typed client of `{}`. Written by `aspen client-gen --lang python`: make it again \
-         instead of changing it.\n\n\
-         Made from {}.",
+    let header = format!(
+        "A typed client for `{}`, generated from {}.\n\n\
+         Do not edit. Regenerate with `aspen function client-gen --lang python`.",
         module.component, module.origin
     );
-    out.docs(0, &made);
+    out.docs(0, &header);
     out.lines(
         0,
         &["", "from __future__ import annotations", "", "import typing", "", "import aspen"],
@@ -53,12 +52,9 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn line(&mut self, indent: usize, text: &str) {
-        if text.is_empty() {
-            self.text.push('\n');
-        } else {
-            // Writing to a string cannot fail.
-            let _ = writeln!(self.text, "{:indent$}{text}", "");
-        }
+        let indent = if text.is_empty() { 0 } else { indent };
+        // Writing to a string cannot fail.
+        let _ = writeln!(self.text, "{:indent$}{text}", "");
     }
 
     fn lines(&mut self, indent: usize, lines: &[&str]) {
@@ -72,9 +68,9 @@ impl Writer<'_> {
         let docs = format!("\"\"\"{docs}{end}");
         docs.lines().for_each(|line| self.line(indent, line.trim_end()));
         if end.is_empty() {
-            self.text.insert_str(self.text.len() - 1, "\"\"\"")
+            self.text.insert_str(self.text.len() - 1, "\"\"\"");
         } else {
-            self.line(indent, "\"\"\"")
+            self.line(indent, "\"\"\"");
         }
     }
 
@@ -168,8 +164,8 @@ impl Writer<'_> {
         self.line(
             4,
             &format!(
-                "{define} {}(self, {typed}*, key: str | bytes, across: bool = False, query: bool = \
-                 False) -> {ok}:",
+                "{define} {}(self, {typed}*, key: str | bytes, cross_shard: bool = False, \
+                 query: bool = False) -> {ok}:",
                 snake(wit, &[])
             ),
         );
@@ -178,7 +174,7 @@ impl Writer<'_> {
             let gap = if text.is_empty() { "" } else { "\n\n" };
             let value = match error.as_str() {
                 "None" => String::new(),
-                error => format!(" with a value of the type `{error}`"),
+                error => format!(" with a value of type `{error}`"),
             };
             let _ = write!(text, "{gap}Raises `FunctionError`{value}.");
         }
@@ -189,7 +185,7 @@ impl Writer<'_> {
             [name] => format!("{name},"),
             names => names.join(", "),
         };
-        let run = format!("{wait}self._run(\"{wit}\", ({args}), key, across, query)");
+        let run = format!("{wait}self._run(\"{wit}\", ({args}), key, cross_shard, query)");
         if ok == "None" {
             return self.line(8, &run);
         }

@@ -1,7 +1,7 @@
 //! Generates TypeScript types for `client.component` in the Node.js package.
 //!
-//! Names match `host/bindings/nodejs/lib/values.js`: `from-balance` is `fromBalance`. Guarantees
-//! that the module contains only types and no runtime code.
+//! Names match `host/bindings/nodejs/lib/values.js`: `from-balance` becomes `fromBalance`.
+//! Guarantees that the module contains only types and no runtime code.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -67,11 +67,11 @@ const KEYWORDS: &[&str] = &[
 pub(super) fn module(module: &Module) -> String {
     let Module { component, client, origin, docs, .. } = module;
     let mut out = Writer { module, text: String::new() };
-    let made = format!(
-        "Types for `client.component('{component}')`. Written by `aspen client-gen --lang \
-         typescript`: make them again instead of changing them.\n\nMade from {origin}."
+    let header = format!(
+        "Types for `client.component('{component}')`, generated from {origin}.\n\n\
+         Do not edit. Regenerate with `aspen function client-gen --lang typescript`."
     );
-    out.comment(0, &made);
+    out.comment(0, &header);
     for named in &module.types {
         out.named(named);
     }
@@ -97,7 +97,7 @@ impl Writer<'_> {
     }
 
     fn comment(&mut self, indent: usize, docs: &str) {
-        // It would end the comment.
+        // Escape the comment terminator.
         let docs = docs.trim_end().replace("*/", "*\\/");
         match docs.lines().count() {
             0 => {}
@@ -126,9 +126,9 @@ impl Writer<'_> {
                 for (part, field) in parts.iter().zip(fields(parts)) {
                     self.comment(2, part.docs.as_deref().unwrap_or_default());
                     let ty = part.shape.as_ref().map(|shape| self.ty(shape));
-                    let may_lack = ty.as_ref().is_none_or(|ty| ty.ends_with(" | undefined"));
+                    let is_optional = ty.as_ref().is_none_or(|ty| ty.ends_with(" | undefined"));
                     let ty = ty.unwrap_or("boolean".into());
-                    self.line(2, &format!("{field}{}: {ty};", if may_lack { "?" } else { "" }));
+                    self.line(2, &format!("{field}{}: {ty};", if is_optional { "?" } else { "" }));
                 }
                 self.line(0, "};");
             }
@@ -156,7 +156,7 @@ impl Writer<'_> {
         let (ok, error) = match returned {
             None => ("void".into(), None),
             Some((_, Shape::Result(ok, err))) => (payload(ok), Some(payload(err))),
-            // The name in the WIT, not the type behind it.
+            // Use the WIT alias rather than the underlying type.
             Some((shape, _)) => (self.ty(shape), None),
         };
         let mut comment = docs.as_deref().unwrap_or_default().trim_end().to_string();
@@ -164,7 +164,7 @@ impl Writer<'_> {
             let gap = if comment.is_empty() { "" } else { "\n\n" };
             let value = match error.as_str() {
                 "void" => String::new(),
-                error => format!(" with a value of the type `{error}`"),
+                error => format!(" with a value of type `{error}`"),
             };
             let _ = write!(comment, "{gap}@throws {{FunctionError}}{value}");
         }
@@ -194,7 +194,7 @@ impl Writer<'_> {
                 "Uint8Array".into()
             }
             Shape::List(element) => match self.ty(element) {
-                // A union, or another type of several words.
+                // Compound types such as unions need parentheses.
                 element if element.contains(' ') => format!("({element})[]"),
                 element => format!("{element}[]"),
             },
@@ -218,7 +218,7 @@ impl Writer<'_> {
     }
 }
 
-/// Returns a name as JavaScript writes it.
+/// Converts a WIT name to camel case.
 fn camel(wit: &str) -> String {
     let mut words = wit.split('-');
     let first = words.next().unwrap_or_default().to_string();

@@ -6,7 +6,7 @@
 ...     client.get("greeting").value
 b'hello'
 
-``aspen.open("data")`` gives the same client with the store inside of this process.
+``aspen.open("data")`` returns the same client for an embedded store.
 """
 
 from __future__ import annotations
@@ -15,29 +15,77 @@ import asyncio
 import atexit
 
 from . import _arguments, _aspen, errors
-from ._arguments import Duration, StrPath
-from ._async import AsyncChain, AsyncClient, AsyncComponent, AsyncTransaction, AsyncWatch
-from ._client import Chain, Client, Component, Transaction, Watch
-from .types import Change, ChangeSet, DryRun, Err, Item, Ok, Record, Some, TypedDict, Written
+from ._arguments import ReadAt, StrPath
+from ._async import (
+    AsyncClient,
+    AsyncComponent,
+    AsyncConsumer,
+    AsyncFunctions,
+    AsyncLeases,
+    AsyncTransaction,
+    AsyncTransactionBuilder,
+    AsyncWatch,
+)
+from ._client import (
+    Client,
+    Component,
+    Consumer,
+    Functions,
+    Leases,
+    Transaction,
+    TransactionBuilder,
+    Watch,
+)
+from .types import (
+    Change,
+    ChangeSet,
+    DryRun,
+    Duration,
+    Err,
+    Item,
+    KeyRange,
+    Ok,
+    Record,
+    Revision,
+    ScanPage,
+    Schedule,
+    Some,
+    Stale,
+    TypedDict,
+    Written,
+)
 
 __all__ = [
-    "AsyncChain",
     "AsyncClient",
     "AsyncComponent",
+    "AsyncConsumer",
+    "AsyncFunctions",
+    "AsyncLeases",
     "AsyncTransaction",
+    "AsyncTransactionBuilder",
     "AsyncWatch",
-    "Chain",
     "Change",
     "ChangeSet",
     "Client",
     "Component",
+    "Consumer",
     "DryRun",
+    "Duration",
     "Err",
+    "Functions",
     "Item",
+    "KeyRange",
+    "Leases",
     "Ok",
+    "ReadAt",
     "Record",
+    "Revision",
+    "ScanPage",
+    "Schedule",
     "Some",
+    "Stale",
     "Transaction",
+    "TransactionBuilder",
     "TypedDict",
     "Watch",
     "Written",
@@ -48,38 +96,41 @@ __all__ = [
     "open_async",
 ]
 
-# Before the interpreter is gone: operations in progress would look for it.
-atexit.register(_aspen.end)
+# Stop in-flight operations while the interpreter is still available.
+atexit.register(_aspen.shutdown)
 
 
 def connect(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> Client:
     """Connects to a cluster.
 
-    ``ticket``: the directory of ``aspen dev`` or of a node, a ticket's file, or its text. ``timeout``: the seconds that an operation
-    may take with all its repeats, 30 if none are given.
+    ``ticket`` is a ticket string, a ticket file, or the data directory of ``aspen dev`` or a node.
+    ``timeout`` limits each operation, including retries; the default is 30 seconds.
     """
-    limit = _arguments.optional_seconds("timeout", timeout)
-    return Client(_aspen.connect(_arguments.ticket(ticket), limit, None), None)
+    timeout_ms = _arguments.optional_milliseconds("timeout", timeout)
+    return Client(_aspen.connect(_arguments.ticket(ticket), timeout_ms, None), None)
 
 
-async def connect_async(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> AsyncClient:
-    """Connects to a cluster as :func:`connect` does, for asyncio."""
+async def connect_async(
+    ticket: StrPath = ".aspen", *, timeout: Duration | None = None
+) -> AsyncClient:
+    """Like :func:`connect`, but returns an asyncio client."""
     loop = _aspen.EventLoop(asyncio.get_running_loop())
-    limit = _arguments.optional_seconds("timeout", timeout)
-    return AsyncClient(await _aspen.connect(_arguments.ticket(ticket), limit, loop), loop)
+    timeout_ms = _arguments.optional_milliseconds("timeout", timeout)
+    return AsyncClient(await _aspen.connect(_arguments.ticket(ticket), timeout_ms, loop), loop)
 
 
 def open(directory: StrPath, *, shards: int = 1) -> Client:
-    """Opens a store in this process, without a server; creates the store if there is none.
+    """Opens an embedded store, creating it if necessary.
 
-    Writes are durable in ``directory``, which one process at a time can open. Close the client before you open the directory again:
-    ``with aspen.open("data") as client``. ``shards``, from 1 to 256, are for a store that is created: each writes and runs functions
-    on a thread of its own.
+    Only one client can have ``directory`` open at a time. ``shards`` (1 to 256) sets the shard
+    count of a new store; shards apply writes and run functions in parallel.
     """
     return Client(_aspen.open(directory, _arguments.integer("shards", shards), None), None)
 
 
 async def open_async(directory: StrPath, *, shards: int = 1) -> AsyncClient:
-    """Opens a store in this process as :func:`open` does, for asyncio."""
+    """Like :func:`open`, but returns an asyncio client."""
     loop = _aspen.EventLoop(asyncio.get_running_loop())
-    return AsyncClient(await _aspen.open(directory, _arguments.integer("shards", shards), loop), loop)
+    return AsyncClient(
+        await _aspen.open(directory, _arguments.integer("shards", shards), loop), loop
+    )

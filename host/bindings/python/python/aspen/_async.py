@@ -1,136 +1,36 @@
-"""The client for asyncio."""
+"""The asyncio client."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, AsyncGenerator, Awaitable, Callable, TypeVar, cast
 
 from . import _arguments, _aspen
-from ._arguments import Duration
-from .errors import Closed
-from .types import ChangeSet, DryRun, Item, Record, Written
+from ._arguments import Expected, Keys, ReadAt, WatchFrom
+from .errors import Closed, InvalidArgument, NotFound
+from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Schedule, Written
 
-Text = str | bytes | bytearray | memoryview
 T = TypeVar("T")
-
-
-class Over:
-    """Stands for a transaction that is over."""
-
-    def __getattr__(self, _: str) -> Any:
-        raise Closed("the transaction is over: nothing that it does has an effect any more")
-
-
-class AsyncTransaction:
-    """One attempt at a transaction: reads that see one view of each shard, and writes that wait for the commit."""
-
-    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
-        self._inner = inner
-        self._loop = loop
-
-    async def get(self, key: Text) -> bytes | None:
-        """Returns the value of a key as the transaction sees it."""
-        return cast("bytes | None", await self._inner.get(key, self._loop))
-
-    async def scan(self, prefix: Text = "", limit: int | None = 0) -> list[tuple[bytes, bytes]]:
-        """Returns the keys that begin with ``prefix``, with their values; at most ``limit``, all if 0 or ``None``."""
-        return cast("list[tuple[bytes, bytes]]", await self._inner.scan(prefix, _arguments.limit(limit), self._loop))
-
-    def set(self, key: Text, value: Text) -> None:
-        """Writes a key when the transaction commits."""
-        self._inner.set(key, value)
-
-    def delete(self, key: Text) -> None:
-        """Removes a key when the transaction commits."""
-        self._inner.delete(key)
-
-
-class AsyncChain:
-    """A transaction in one chain: expectations and writes, which ``commit`` sends as one step."""
-
-    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
-        self._inner = inner
-        self._loop = loop
-
-    def read(self, key: Text, expected: Record | int | None) -> AsyncChain:
-        """Expects that a key was not written since ``get`` returned this; a number is the key's version, ``None`` no key."""
-        if isinstance(expected, Record):
-            self._inner.read(key, None, expected.mod_revision)
-        elif expected is None:
-            self._inner.read(key, None, None)
-        else:
-            self._inner.read(key, _arguments.natural("expected", expected, "a Record, a version or None"), None)
-        return self
-
-    def write(self, key: Text, value: Text, *, ttl: Duration | None = None, lease: str | None = None) -> AsyncChain:
-        """Writes a key, as :meth:`AsyncClient.put` does."""
-        self._inner.write(key, value, (_arguments.optional_seconds("ttl", ttl), lease))
-        return self
-
-    def delete(self, key: Text) -> AsyncChain:
-        """Removes a key, if it exists."""
-        self._inner.delete(key)
-        return self
-
-    async def commit(self) -> int:
-        """Does all writes if all expectations hold, and returns the revision; else nothing, and raises ``Conflict``."""
-        return cast(int, await self._inner.commit(self._loop))
-
-
-class AsyncWatch:
-    """The changes of keys as they are committed, until the watch is closed: no gap and no repeat.
-
-    An interrupted wait loses no change. Leaving ``async with`` closes the watch, and so does garbage collection.
-    """
-
-    #: Another watch goes on from here, within the retention of changes: ``start=token``.
-    token: str | None
-
-    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
-        self._inner = inner
-        self.token = None
-        self._loop = loop
-
-    def __aiter__(self) -> AsyncWatch:
-        return self
-
-    async def __anext__(self) -> ChangeSet:
-        while True:
-            after = self.token
-            found = await self._inner.next_set(after, self._loop)
-            if found is None:
-                raise StopAsyncIteration
-            # Otherwise a concurrent caller has taken this change set.
-            if self.token == after:
-                changes, self.token = found
-                return cast(ChangeSet, changes)
-
-    async def __aenter__(self) -> AsyncWatch:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
-
-    async def close(self) -> None:
-        """Stops the watch and ends its iteration, even one that is waiting. ``token`` remains valid."""
-        self._inner.close()
-
-    aclose = close
+K = TypeVar("K", bound=Data)
 
 
 class AsyncClient:
-    """A client of a cluster, or of a store in this process. It belongs to the event loop in which it connected.
+    """A client for a cluster or an embedded store. It is bound to the event loop that created it.
 
-    Keys and values are ``bytes``; ``str`` stands for its UTF-8. Every operation ends within the client's time limit, in a
-    result or an exception of :mod:`aspen.errors`, and a write is applied once, however often it has to be sent.
-    Durations are seconds or a ``timedelta``. Cancelling or interrupting an operation stops it; a write that was already
-    sent may still be applied.
+    Requests are retried until the client's timeout, and a retry never applies a write twice. If
+    you cancel or interrupt a write that was already sent, it may still be applied.
+
+    A range of ``keys`` is a prefix or a :class:`KeyRange`. Reads are linearizable unless ``at`` is
+    :class:`Stale`, or selects a historical state with a :class:`Revision` or a ``datetime``.
     """
 
     def __init__(self, inner: _aspen.Client, loop: _aspen.EventLoop | None) -> None:
         self._inner = inner
         self._loop = loop
+        self.functions = AsyncFunctions(inner, loop)
+        self.leases = AsyncLeases(inner, loop)
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -139,70 +39,139 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Ends the connection, and closes the store if that is in this process. Requests in progress fail."""
+        """Closes the connection or the embedded store. In-flight requests fail."""
         await self._inner.close(self._loop)
 
-    async def get(self, key: Text) -> Record | None:
-        """Returns the record of a key; ``None`` if it does not exist. Linearizable."""
-        return cast("Record | None", await self._inner.get(key, self._loop))
+    async def get(self, key: Data, *, at: ReadAt = None) -> Record | None:
+        """Returns a key's record, or ``None`` if the key does not exist."""
+        return cast("Record | None", await self._inner.get(key, _arguments.read_at(at), self._loop))
 
-    async def put(self, key: Text, value: Text, *, ttl: Duration | None = None, lease: str | None = None) -> Written:
-        """Writes a key; for ``ttl`` seconds, or as long as a lease, if one is given."""
-        expiry = (_arguments.optional_seconds("ttl", ttl), lease)
+    async def get_many(self, keys: Iterable[Data], *, at: ReadAt = None) -> list[Record | None]:
+        """Reads several keys atomically and returns their records in the same order."""
+        found = await self._inner.get_many(
+            _arguments.key_list(keys), _arguments.read_at(at), self._loop
+        )
+        return cast("list[Record | None]", found)
+
+    async def put(
+        self, key: Data, value: Data, *, ttl: Duration | None = None, lease: str | None = None
+    ) -> Written:
+        """Writes a key. The key expires after ``ttl`` or with ``lease``, if either is given."""
+        expiry = _arguments.expiry(ttl, lease)
         return cast(Written, await self._inner.put(key, value, expiry, self._loop))
 
-    async def delete(self, key: Text) -> bool:
-        """Removes a key. Returns false if it did not exist."""
+    async def delete(self, key: Data) -> bool:
+        """Deletes a key. Returns ``False`` if it did not exist."""
         return cast(bool, await self._inner.delete(key, self._loop))
 
-    async def delete_prefix(self, prefix: Text) -> int:
-        """Removes all keys that begin with ``prefix``, in steps, and returns their number."""
-        return cast(int, await self._inner.delete_prefix(prefix, self._loop))
+    async def delete_range(self, keys: Keys) -> int:
+        """Deletes a range in batches, not atomically. Returns the number of keys deleted."""
+        return cast(int, await self._inner.delete_range(_arguments.key_range(keys), self._loop))
 
-    async def scan(
+    def scan(
         self,
-        prefix: Text = "",
+        keys: Keys = "",
         *,
-        limit: int | None = 0,
+        limit: int | None = None,
         reverse: bool = False,
         keys_only: bool = False,
-        snapshot: bool = False,
+        at: ReadAt = None,
     ) -> AsyncGenerator[Item, None]:
-        """Gives the keys that begin with ``prefix``, in order; at most ``limit``, all if 0 or ``None``.
+        """Iterates over a range in key order. ``at="snapshot"`` reads one consistent snapshot."""
+        return self._scan(_arguments.scan(keys, limit, reverse, keys_only, at))
 
-        ``snapshot``: the whole scan is of one moment on all shards.
-        """
-        scan = await self._inner.scan(prefix, _arguments.limit(limit), (reverse, keys_only, snapshot), self._loop)
+    def resume_scan(
+        self, token: str, *, limit: int | None = None, keys_only: bool = False, at: ReadAt = None
+    ) -> AsyncGenerator[Item, None]:
+        """Like :meth:`scan`, but resumes from a token, which supplies the range and direction."""
+        return self._scan(_arguments.resumed_scan(token, limit, keys_only, at))
+
+    async def _scan(self, request: object) -> AsyncGenerator[Item, None]:
+        scan = await self._inner.scan(request, self._loop)
         try:
             while (page := await scan.next_page(self._loop)) is not None:
                 for item in page:
                     yield item
         finally:
-            # A traceback may keep this frame alive, and with it the view on the cluster.
+            # A traceback can keep this frame alive, which would keep the read view open.
             scan.close()
 
-    async def watch(self, prefix: Text = "", *, start: str | int | datetime | None = None, before: bool = False) -> AsyncWatch:
-        """Watches the keys that begin with ``prefix``.
+    async def scan_page(
+        self,
+        keys: Keys = "",
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        at: ReadAt = None,
+    ) -> ScanPage:
+        """Returns the first page of a range, with a continuation token that any client can use."""
+        request = _arguments.scan(keys, limit, reverse, keys_only, at)
+        return cast(ScanPage, await self._inner.scan_page(request, self._loop))
 
-        ``start``: ``None`` for changes from now on, ``"start"`` for all that are kept, a ``datetime``, milliseconds
-        since 1970, a revision such as ``"r42"``, or the token of an earlier watch of this prefix. ``before``: give the
-        records before the changes too.
+    async def resume_scan_page(
+        self, token: str, *, limit: int | None = None, keys_only: bool = False, at: ReadAt = None
+    ) -> ScanPage:
+        """Returns the page that follows a continuation token."""
+        request = _arguments.resumed_scan(token, limit, keys_only, at)
+        return cast(ScanPage, await self._inner.scan_page(request, self._loop))
+
+    async def versions(self, key: Data) -> AsyncGenerator[ChangeSet, None]:
+        """Iterates over a key's retained changes, oldest first."""
+        versions = await self._inner.versions(key, self._loop)
+        while (page := await versions.next_page(self._loop)) is not None:
+            for changes in page:
+                yield changes
+
+    async def watch(
+        self, keys: Keys = "", *, start: WatchFrom = None, before: bool = False
+    ) -> AsyncWatch:
+        """Watches a range for changes, starting now by default.
+
+        ``start`` can be ``"start"`` (the oldest retained change), a ``datetime``, Unix
+        milliseconds, a :class:`Revision`, or a token from an earlier watch on the same range.
+        ``before`` includes the previous record with each change.
         """
-        place = _arguments.watch_start(start)
-        return AsyncWatch(await self._inner.watch(prefix, place, before, self._loop), self._loop)
+        position = _arguments.watch_start(start)
+        inner = await self._inner.watch(_arguments.key_range(keys), position, before, self._loop)
+        return AsyncWatch(inner, self._loop)
 
-    def transaction(self) -> AsyncChain:
-        """Begins a transaction in one chain.
+    async def scan_and_watch(self, keys: Keys = "") -> tuple[list[Item], AsyncWatch]:
+        """Returns a snapshot of a range, and a watch for every change after that snapshot."""
+        items, inner = await self._inner.scan_and_watch(_arguments.key_range(keys), self._loop)
+        return items, AsyncWatch(inner, self._loop)
 
-        ``await client.transaction().read("stock", seen).write("stock", "6").commit()`` writes if ``stock`` is as it was ``seen``.
+    async def consumer(
+        self,
+        name: str,
+        keys: Keys = "",
+        *,
+        start: WatchFrom = None,
+        before: bool = False,
+        takeover_timeout: Duration | None = None,
+    ) -> AsyncConsumer:
+        """Returns a worker for the consumer ``name``.
+
+        A new consumer begins at ``start`` (see :meth:`watch`); an existing one resumes from its
+        cursor. If the worker crashes, another takes over after ``takeover_timeout`` (default 10 s).
         """
-        return AsyncChain(self._inner.transaction(), self._loop)
+        takeover_ms = _arguments.optional_milliseconds("takeover_timeout", takeover_timeout)
+        options = (_arguments.watch_start(start), before, takeover_ms)
+        inner = await self._inner.consumer(name, _arguments.key_range(keys), options, self._loop)
+        return AsyncConsumer(inner, self._loop)
+
+    def transaction(self) -> AsyncTransactionBuilder:
+        """Starts building a transaction.
+
+        Example: ``await client.transaction().expect("stock", seen).put("stock", "6").commit()``
+        """
+        return AsyncTransactionBuilder(self._inner.transaction(), self._loop)
 
     async def transact(self, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
-        """Runs ``work`` until it commits without a conflict, and returns what it returned.
+        """Runs ``work`` in a transaction, retrying on conflicts, and returns its result.
 
-        ``work`` may run several times. It should only read and write through its transaction. An exception ends the
-        transaction, and nothing is written.
+        ``work`` may run several times, so it should have no side effects outside the transaction.
+        If it raises an exception, the transaction is aborted.
         """
         attempts = self._inner.attempts()
         while True:
@@ -211,69 +180,302 @@ class AsyncClient:
             try:
                 value = await work(transaction)
             except Exception:
-                # What it read may have changed meanwhile: then the exception means nothing.
-                if await attempts.end(inner, True, self._loop) is None:
-                    continue
-                raise
+                # Retry if the reads were invalidated, which may have caused the exception.
+                if await attempts.end(inner, True, self._loop):
+                    raise
+                continue
             finally:
-                transaction._inner = Over()
+                transaction._inner = _Finished()
             _arguments.check_ran(work, value)
-            if await attempts.end(inner, False, self._loop) is not None:
+            if await attempts.end(inner, False, self._loop):
                 return value
 
-    async def call(self, component: str, function: str, *args: Any, key: Text, across: bool = False) -> Any:
-        """Calls a function, exactly once, on the shard of ``key``.
+    async def call(
+        self, component: str, function: str, *args: Any, key: Data, cross_shard: bool = False
+    ) -> Any:
+        """Calls a function exactly once, on the shard that owns ``key``.
 
-        ``across``: the function may touch keys of any shard.
+        With ``cross_shard``, the function can access keys on any shard.
         """
-        return await self._call(component, function, args, key, ("across" if _arguments.flag("across", across) else "call", None))
+        kind = "cross-shard" if _arguments.flag("cross_shard", cross_shard) else "call"
+        return await self._call((component, function, key, args), kind)
 
-    async def query(self, component: str, function: str, *args: Any, key: Text, max_age: Duration | None = None) -> Any:
-        """Runs a function that only reads. ``max_age``: any replica may answer whose state is not older than so many seconds."""
-        return await self._call(component, function, args, key, ("query", _arguments.optional_seconds("max_age", max_age)))
+    async def call_if(
+        self, component: str, function: str, *args: Any, key: Data, expect: Mapping[K, Expected]
+    ) -> Any:
+        """Calls a function if every expectation holds, and raises ``Conflict`` otherwise.
 
-    async def dry_run(self, component: str, function: str, *args: Any, key: Text) -> DryRun:
-        """Returns what :meth:`call` would return now, or raises as it would, and all that the function would do."""
-        return cast(DryRun, await self._call(component, function, args, key, ("dry-run", None)))
+        ``expect`` maps keys on the call's shard to a record, a version, or ``None`` (absent).
+        """
+        expected = [_arguments.expectation(*pair) for pair in expect.items()]
+        return await self._call((component, function, key, args), "call", expected=expected)
+
+    async def query(
+        self, component: str, function: str, *args: Any, key: Data, at: ReadAt = None
+    ) -> Any:
+        """Runs a read-only function on the shard that owns ``key``."""
+        return await self._call((component, function, key, args), "query", at)
+
+    async def dry_run(self, component: str, function: str, *args: Any, key: Data) -> DryRun:
+        """Returns the result and effects that :meth:`call` would have, without applying them."""
+        return cast(DryRun, await self._call((component, function, key, args), "dry-run"))
 
     async def _call(
-        self, component: str, function: str, args: tuple[Any, ...], key: Text, how: tuple[str, float | None]
+        self, target: _Target, kind: str, at: ReadAt = None, expected: object = ()
     ) -> Any:
-        if not self._inner.knows(component, function):
-            await self._inner.learn(component, self._loop)
-        return await self._inner.call(component, function, key, args, how, self._loop)
+        mode = _arguments.read_at(at)
+        return await self.functions._invoke(self._inner.call, target, kind, mode, expected)
 
-    async def functions(self, component: str) -> list[str]:
-        """Returns the functions of a component with their types, and forgets those that were known before."""
-        return cast("list[str]", await self._inner.learn(component, self._loop))
 
-    async def upload(self, name: str, component: bytes | bytearray | memoryview | os.PathLike[str]) -> str:
-        """Uploads a component (its bytes, or the ``Path`` of its file), lets ``name`` point to it, and returns its hash."""
-        return cast(str, await self._inner.upload(name, _arguments.component(component), self._loop))
+#: A component, a function, a key and the function's arguments.
+_Target = tuple[str, str, Data, tuple[Any, ...]]
 
-    async def grant_lease(self, key: Text, ttl: Duration) -> str:
-        """Grants a lease of ``ttl`` seconds for keys of the shard of ``key``, and returns its name, such as ``7:2``."""
-        return cast(str, await self._inner.grant_lease(key, _arguments.seconds("ttl", ttl), self._loop))
+
+class AsyncFunctions:
+    """Manages components and schedules. Available as ``client.functions``."""
+
+    def __init__(self, inner: _aspen.Client, loop: _aspen.EventLoop | None) -> None:
+        self._inner = inner
+        self._loop = loop
+        self._signatures: dict[str, dict[str, object]] = {}
+
+    async def upload(
+        self, alias: str, component: bytes | bytearray | memoryview | os.PathLike[str]
+    ) -> str:
+        """Uploads a component (bytes or a path), points ``alias`` to it, and returns its hash."""
+        digest = await self._inner.upload(alias, _arguments.component(component), self._loop)
+        self._signatures.pop(alias, None)
+        return cast(str, digest)
+
+    async def describe(self, component: str) -> list[str]:
+        """Returns a component's function signatures in WIT syntax, and refreshes their cache."""
+        self._signatures.pop(component, None)
+        return [text for _, text, _ in await self._inner.describe(component, self._loop)]
+
+    async def schedule(
+        self,
+        name: str,
+        component: str,
+        function: str,
+        *args: Any,
+        key: Data,
+        first: Duration | datetime = 0,
+        every: Duration | None = None,
+    ) -> int:
+        """Schedules a call and returns the time of its first run, in Unix milliseconds.
+
+        ``first`` is a delay or a time. The call repeats if ``every`` (at least one second) is
+        given. Replaces any schedule with the same name on the shard that owns ``key``.
+        """
+        timing = _arguments.first_run(first), _arguments.optional_milliseconds("every", every)
+        target = (component, function, key, args)
+        return cast(int, await self._invoke(self._inner.schedule, target, name, *timing))
+
+    async def unschedule(self, name: str, key: Data) -> bool:
+        """Cancels a schedule on the shard that owns ``key``. Returns whether it existed."""
+        return cast(bool, await self._inner.unschedule(name, key, self._loop))
+
+    async def schedules(self) -> list[Schedule]:
+        """Returns all schedules, sorted by name."""
+        return cast("list[Schedule]", await self._inner.schedules(self._loop))
+
+    async def _invoke(self, method: Callable[..., Any], target: _Target, *options: object) -> Any:
+        """Looks up the function's signature and passes it to a native method."""
+        component, function, key, args = target
+        name = function.replace("_", "-")
+        known = self._signatures.get(component, {})
+        if name not in known:
+            found = await self._inner.describe(component, self._loop)
+            known = self._signatures[component] = {wit: signature for wit, _, signature in found}
+        if name not in known:
+            raise NotFound(f"{component} has no function {function}")
+        try:
+            return await method((component, known[name], key, args), *options, self._loop)
+        except (InvalidArgument, NotFound):
+            # The alias may now point to a component with different types.
+            self._signatures.pop(component, None)
+            raise
+
+
+class AsyncLeases:
+    """Manages leases. Available as ``client.leases``."""
+
+    def __init__(self, inner: _aspen.Client, loop: _aspen.EventLoop | None) -> None:
+        self._inner = inner
+        self._loop = loop
+
+    async def grant(self, key: Data, ttl: Duration) -> str:
+        """Grants a lease on the shard that owns ``key`` and returns its ID, such as ``7:2``."""
+        ttl_ms = _arguments.milliseconds("ttl", ttl)
+        return cast(str, await self._inner.grant_lease(key, ttl_ms, self._loop))
 
     async def keep_alive(self, lease: str) -> None:
-        """Lets a lease run its whole time again."""
+        """Renews a lease for its full TTL."""
         await self._inner.keep_alive(lease, self._loop)
 
-    async def revoke_lease(self, lease: str) -> int:
-        """Ends a lease, removes its keys, and returns their number."""
+    async def revoke(self, lease: str) -> int:
+        """Revokes a lease and deletes its keys. Returns the number of keys deleted."""
         return cast(int, await self._inner.revoke_lease(lease, self._loop))
 
 
+class _Finished:
+    """Replaces the native transaction once its callback has returned."""
+
+    def __getattr__(self, _: str) -> Any:
+        raise Closed("the transaction has already finished")
+
+
+class AsyncTransaction:
+    """One transaction attempt. Reads are consistent per shard; writes are buffered until commit."""
+
+    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
+        self._inner = inner
+        self._loop = loop
+
+    async def get(self, key: Data) -> bytes | None:
+        """Returns a key's value, taking this transaction's writes into account."""
+        return cast("bytes | None", await self._inner.get(key, self._loop))
+
+    async def scan(self, keys: Keys = "", limit: int | None = None) -> list[tuple[bytes, bytes]]:
+        """Returns up to ``limit`` key-value pairs from a range."""
+        found = await self._inner.scan(
+            _arguments.key_range(keys), _arguments.limit(limit), self._loop
+        )
+        return cast("list[tuple[bytes, bytes]]", found)
+
+    def put(self, key: Data, value: Data) -> None:
+        """Writes a key when the transaction commits."""
+        self._inner.put(key, value)
+
+    def delete(self, key: Data) -> None:
+        """Deletes a key when the transaction commits."""
+        self._inner.delete(key)
+
+
+class AsyncTransactionBuilder:
+    """Collects expectations and writes, and commits them atomically."""
+
+    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
+        self._inner = inner
+        self._loop = loop
+
+    def expect(self, key: Data, expected: Expected) -> AsyncTransactionBuilder:
+        """Requires a key to match a record from ``get``, a version, or ``None`` (absent)."""
+        self._inner.expect(_arguments.expectation(key, expected))
+        return self
+
+    def expect_absent(self, key: Data) -> AsyncTransactionBuilder:
+        """Requires that a key does not exist."""
+        return self.expect(key, None)
+
+    def expect_unchanged(self, keys: Keys, since: int) -> AsyncTransactionBuilder:
+        """Requires that a single-shard range has not changed after revision ``since``."""
+        self._inner.expect_unchanged(_arguments.key_range(keys), _arguments.natural("since", since))
+        return self
+
+    def put(
+        self, key: Data, value: Data, *, ttl: Duration | None = None, lease: str | None = None
+    ) -> AsyncTransactionBuilder:
+        """Writes a key; see :meth:`AsyncClient.put`."""
+        self._inner.put(key, value, _arguments.expiry(ttl, lease))
+        return self
+
+    def delete(self, key: Data) -> AsyncTransactionBuilder:
+        """Deletes a key if it exists."""
+        self._inner.delete(key)
+        return self
+
+    async def commit(self) -> int:
+        """Commits and returns the revision. Raises ``Conflict`` if an expectation fails."""
+        return cast(int, await self._inner.commit(self._loop))
+
+
+class _AsyncFeed:
+    """An iterator over change sets. Interrupting a wait never loses a change."""
+
+    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
+        self._inner = inner
+        self._loop = loop
+        self._received = 0
+        self._token: str | None = None
+
+    def __aiter__(self: T) -> T:
+        return self
+
+    async def __anext__(self) -> ChangeSet:
+        while True:
+            received = self._received
+            found = await self._inner.recv(received, self._loop)
+            if found is None:
+                raise StopAsyncIteration
+            # Skip the change set if a concurrent caller has already received it.
+            if self._received == received:
+                self._received += 1
+                changes, self._token = found
+                return cast(ChangeSet, changes)
+
+    async def __aenter__(self: T) -> T:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Stops the iteration, including any pending wait."""
+        self._inner.close()
+
+    aclose = close
+
+
+class AsyncWatch(_AsyncFeed):
+    """An iterator over committed changes, without gaps or duplicates.
+
+    The watch is closed when its ``async with`` block exits or when it is garbage collected.
+    """
+
+    @property
+    def token(self) -> str | None:
+        """The position after the last change set, if any. Pass it as ``start`` to resume."""
+        return self._token
+
+
+class AsyncConsumer(_AsyncFeed):
+    """An iterator over changes, with a durable cursor for exactly-once processing.
+
+    Among workers with the same name, one receives changes while the others stand by.
+    """
+
+    async def commit(self, effects: AsyncTransactionBuilder | None = None) -> int:
+        """Atomically commits ``effects`` and acknowledges all change sets received so far.
+
+        Returns the revision. After a ``Conflict``, the change sets are delivered again. Raises
+        ``FailedPrecondition`` if another worker took over, or if a canceled wait left a change set
+        pending; receive that change set before committing.
+        """
+        inner = None if effects is None else effects._inner
+        return cast(int, await self._inner.commit(inner, self._received, self._loop))
+
+    async def close(self) -> None:
+        """Stops this worker so that another can take over immediately."""
+        await self._inner.release(self._loop)
+
+    aclose = close
+
+
 class AsyncComponent:
-    """The base of the typed clients that ``aspen client-gen --lang python`` writes."""
+    """The base class of clients generated by ``aspen function client-gen --lang python``."""
 
     def __init__(self, client: AsyncClient, name: str) -> None:
         self._client = client
         self._name = name
 
-    async def _run(self, function: str, args: tuple[Any, ...], key: Text, across: bool, query: bool) -> Any:
+    async def _run(
+        self, function: str, args: tuple[Any, ...], key: Data, cross_shard: bool, query: bool
+    ) -> Any:
         if _arguments.flag("query", query):
-            if _arguments.flag("across", across):
-                raise TypeError("a query runs on one shard: pass query or across, not both")
+            if _arguments.flag("cross_shard", cross_shard):
+                raise TypeError("a query runs on one shard; pass query or cross_shard, not both")
             return await self._client.query(self._name, function, *args, key=key)
-        return await self._client.call(self._name, function, *args, key=key, across=across)
+        return await self._client.call(
+            self._name, function, *args, key=key, cross_shard=cross_shard
+        )

@@ -1,6 +1,7 @@
-"""What can go wrong. Every failure of an operation is an :class:`AspenError`.
+"""Exceptions: one subclass of :class:`AspenError` for each error kind.
 
-An argument that an operation cannot take is a ``TypeError``, a ``ValueError`` or an ``OverflowError``.
+Only :class:`OutcomeUnknown` can follow a write that was applied. An argument that cannot be
+converted raises ``TypeError``, ``ValueError`` or ``OverflowError``.
 """
 
 from __future__ import annotations
@@ -9,56 +10,53 @@ from typing import Any
 
 
 class AspenError(Exception):
-    """An operation did not succeed."""
+    """The base class of all Aspen errors."""
 
 
-class Unreachable(AspenError):
-    """No node answered in time. A write may still be applied, once."""
+class InvalidArgument(AspenError):
+    """An argument is invalid or exceeds a limit."""
 
 
-class OpenError(AspenError):
-    """The store in a directory cannot be opened: it is in use, corrupt, or of another version."""
-
-
-class OutcomeUnknown(AspenError):
-    """The session ended during a write, and nobody knows whether it was applied."""
-
-
-class AccessDenied(AspenError):
-    """The ticket's key lacks a permission, or no node knows the key."""
-
-
-class InvalidRequest(AspenError):
-    """A key, a value or another argument is outside of its limits. Nothing was sent."""
-
-
-class Refused(AspenError):
-    """The cluster refused the request. Nothing was written."""
+class Unavailable(AspenError):
+    """The cluster could not be reached in time. Nothing was written, so a retry is safe."""
 
 
 class NotFound(AspenError):
-    """There is no such component or function."""
+    """The alias, component, function or lease does not exist."""
+
+
+class OutcomeUnknown(AspenError):
+    """The write may or may not have been applied. Retry only if it is idempotent."""
+
+
+class PermissionDenied(AspenError):
+    """The client is not authenticated or does not have the required permission."""
+
+
+class ResourceExhausted(AspenError):
+    """A quota, budget or capacity limit was exceeded."""
 
 
 class Compacted(AspenError):
-    """Changes that were asked for are not kept any more: begin with a scan."""
+    """The requested history is no longer retained. Restart from a new scan."""
+
+
+class FailedPrecondition(AspenError):
+    """The operation is not possible in the current state; for example, the store is in use."""
 
 
 class Closed(AspenError):
-    """The client is closed, the transaction is over, or the process was forked after the client connected.
-
-    A write that was in progress when the client closed may still have been applied.
-    """
+    """The client, transaction or consumer is closed."""
 
 
-class Changed(AspenError):
-    """Inside of a transaction: what it read has changed. Let it pass, and the transaction runs again."""
+class Internal(AspenError):
+    """An unexpected error that indicates a bug or a version mismatch."""
 
 
 class Conflict(AspenError):
     """Keys have changed since they were read. Nothing was written."""
 
-    #: The keys.
+    #: The conflicting keys, if known.
     keys: list[bytes]
 
     def __init__(self, message: str, *, keys: list[bytes] | None = None) -> None:
@@ -67,9 +65,9 @@ class Conflict(AspenError):
 
 
 class FunctionError(AspenError):
-    """The function returned its error case. It wrote nothing."""
+    """The function returned an error. Nothing was written."""
 
-    #: What the function returned.
+    #: The error value that the function returned.
     value: Any
 
     def __init__(self, message: str, *, value: Any = None) -> None:
@@ -78,9 +76,9 @@ class FunctionError(AspenError):
 
 
 class FunctionFault(AspenError):
-    """The function failed: it panicked, or used all its fuel. It wrote nothing."""
+    """The function panicked or exceeded a limit, such as its fuel. Nothing was written."""
 
-    #: The lines that the function logged; the last one tells the cause.
+    #: The function's log lines. The last line gives the cause.
     log: list[str]
 
     def __init__(self, message: str, *, log: list[str] | None = None) -> None:

@@ -1,31 +1,57 @@
-"""The objects that a client gives."""
+"""Argument and result types."""
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
     from typing import TypedDict as TypedDict
 else:
-    # Before Python 3.12 pydantic takes no other one.
+    # Before Python 3.12, pydantic requires the version from typing_extensions.
     try:
         from typing_extensions import TypedDict
     except ImportError:
         from typing import TypedDict
 
 
+#: A key or a value. A ``str`` is encoded as UTF-8.
+Data = str | bytes | bytearray | memoryview
+#: A duration in seconds, or a ``timedelta``.
+Duration = float | timedelta
+
+
+class KeyRange(NamedTuple):
+    """The keys from ``start`` (inclusive) to ``end`` (exclusive; unbounded if ``None``)."""
+
+    start: Data = b""
+    end: Data | None = None
+
+
+class Revision(NamedTuple):
+    """Selects the state just after a revision. The keys must be on a single shard."""
+
+    revision: int
+
+
+class Stale(NamedTuple):
+    """Allows any replica to serve a read if its state is at most ``max_age`` old."""
+
+    max_age: Duration
+
+
 class Record(NamedTuple):
-    """A value with its numbers."""
+    """A value with its metadata."""
 
     #: The value; empty in a scan with ``keys_only``.
     value: bytes
-    #: Writes to the key since it was created: 1, 2, ...
+    #: The number of writes since the key was created, starting at 1.
     version: int
-    #: The revision of the shard that created the key.
+    #: The shard revision at which the key was created.
     create_revision: int
-    #: The revision of the shard that last wrote the key.
+    #: The shard revision at which the key was last modified.
     mod_revision: int
-    #: The lease with which the key ends, such as ``7:2``.
+    #: The ID of the lease that the key is attached to, such as ``7:2``.
     lease: str | None
 
 
@@ -36,8 +62,33 @@ class Item(NamedTuple):
     record: Record
 
 
+class ScanPage(NamedTuple):
+    """One page of a scan."""
+
+    items: list[Item]
+    #: The read revision, if the range is on a single shard.
+    revision: int | None
+    #: A token that resumes after the last item; ``None`` at the end of the range.
+    next: str | None
+
+
+class Schedule(NamedTuple):
+    """A one-time or recurring function call."""
+
+    name: str
+    component: str
+    function: str
+    key: bytes
+    #: The time of the next run, in Unix milliseconds; ``None`` if the schedule is paused.
+    due_ms: int | None
+    #: The interval between runs; ``None`` for a one-time call.
+    every_ms: int | None
+    #: The number of runs so far.
+    runs: int
+
+
 class Written(NamedTuple):
-    """A write that is durable on a majority."""
+    """A write that is durable on a quorum."""
 
     version: int
     #: The revision of the key's shard.
@@ -45,40 +96,40 @@ class Written(NamedTuple):
 
 
 class Change(NamedTuple):
-    """The change of one key."""
+    """A change to one key."""
 
     key: bytes
-    #: The record before; ``None`` if the key did not exist, or if it was not asked for.
+    #: The previous record; ``None`` if the key did not exist or ``before`` was not requested.
     before: Record | None
-    #: The record after; ``None`` if the key was removed.
+    #: The new record; ``None`` if the key was deleted.
     after: Record | None
 
 
 class ChangeSet(NamedTuple):
-    """The changes of one commit on one shard."""
+    """The changes made by one commit on one shard."""
 
     shard: int
     revision: int
-    #: The commit time, in milliseconds since 1970.
+    #: The commit time, in Unix milliseconds.
     time_ms: int
     changes: list[Change]
 
 
 class DryRun(NamedTuple):
-    """Everything that a call would do."""
+    """The result and effects that a call would have."""
 
-    #: What the function returned.
+    #: The return value.
     value: Any
-    #: The keys that the function read, and their versions; 0 if a key does not exist.
-    reads: list[tuple[bytes, int]]
-    #: The keys that the function wrote, and their values; ``None`` if it removed the key, or changed only its time to live.
+    #: The keys that the function read, and their versions; ``None`` if a key does not exist.
+    reads: list[tuple[bytes, int | None]]
+    #: The keys written and their values; ``None`` if a key was deleted or only its TTL changed.
     writes: list[tuple[bytes, bytes | None]]
     #: The lines that the function logged.
     log: list[str]
 
 
 class _Box:
-    """A value in a case."""
+    """The payload of an ``option`` or ``result`` case."""
 
     __match_args__ = ("value",)
 
@@ -96,12 +147,12 @@ class _Box:
 
 
 class Some(_Box):
-    """A value of an option inside of another option."""
+    """The ``some`` case of a nested ``option``."""
 
 
 class Ok(_Box):
-    """The good case of a ``result`` inside of another value."""
+    """The ``ok`` case of a ``result`` nested in another value."""
 
 
 class Err(_Box):
-    """The error case of a ``result`` inside of another value."""
+    """The ``err`` case of a ``result`` nested in another value."""
