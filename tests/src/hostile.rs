@@ -325,7 +325,7 @@ impl Hostile {
             }),
             5 => Request::OpenView { shard, range },
             6 => Request::OpenHistorical { shard, range, at: self.at() },
-            _ => Request::Passed { shard, range, time },
+            _ => Request::Watermark { shard, range, time },
         }
     }
 
@@ -351,8 +351,8 @@ impl Hostile {
             Request::Describe { component: ComponentRef::Hash(component) },
             Request::History { name: name("vault") },
             Request::Component { component, offset: number },
-            Request::Notes { shard, after: index, of: None },
-            Request::Note { shard, request: self.id(shard) },
+            Request::CallLogs { shard, after: index, of: None },
+            Request::CallLog { shard, request: self.id(shard) },
             Request::Statistics { shard },
             Request::Schedules { shard },
             Request::Quotas { shard },

@@ -8,7 +8,7 @@ mod retention;
 mod verify;
 
 use aspen_net::PeerAddr;
-use aspen_protocol::{ClusterInfo, DiskUse, NodeMetrics, NodeStatus, Request, Response};
+use aspen_protocol::{ClusterInfo, DiskUse, NodeMetrics, NodeStatus, TypedRequest, request};
 use futures::future::join_all;
 
 use crate::error::Error;
@@ -26,41 +26,26 @@ impl Admin<'_> {
 
     /// Returns each node's status, or `Err` if it does not respond.
     pub async fn status(self) -> Vec<(PeerAddr, Result<NodeStatus, Error>)> {
-        let status = |response| match response {
-            Response::Status(status) => Some(status),
-            _ => None,
-        };
-        self.send_to_all_nodes(&Request::Status, status).await
+        self.send_to_all_nodes(request::Status).await
     }
 
     /// Returns each node's disk usage, or `Err` if it does not respond.
     pub async fn disk_usage(self) -> Vec<(PeerAddr, Result<DiskUse, Error>)> {
-        let disk = |response| match response {
-            Response::Disk(disk) => Some(disk),
-            _ => None,
-        };
-        self.send_to_all_nodes(&Request::Disk, disk).await
+        self.send_to_all_nodes(request::Disk).await
     }
 
     /// Returns each node's metrics, or `Err` if it does not respond.
     pub async fn metrics(self) -> Vec<(PeerAddr, Result<NodeMetrics, Error>)> {
-        let metrics = |response| match response {
-            Response::Metrics(metrics) => Some(*metrics),
-            _ => None,
-        };
-        self.send_to_all_nodes(&Request::Metrics, metrics).await
+        let all = self.send_to_all_nodes(request::Metrics).await.into_iter();
+        all.map(|(node, metrics)| (node, metrics.map(|metrics| *metrics))).collect()
     }
 
-    async fn send_to_all_nodes<T>(
+    async fn send_to_all_nodes<R: TypedRequest + Clone>(
         self,
-        request: &Request,
-        answer: impl Fn(Response) -> Option<T>,
-    ) -> Vec<(PeerAddr, Result<T, Error>)> {
+        request: R,
+    ) -> Vec<(PeerAddr, Result<R::Reply, Error>)> {
         let send = async |node: PeerAddr| {
-            let answered = self.client.link().send_to_node(&node, request).await;
-            let answered =
-                answered.and_then(|response| answer(response).ok_or_else(Error::protocol));
-            (node, answered)
+            (node, self.client.link().send_to_node(&node, request.clone()).await)
         };
         join_all(self.client.link().nodes().into_iter().map(send)).await
     }

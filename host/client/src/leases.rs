@@ -5,7 +5,7 @@ use std::time::Duration;
 use aspen_core::ids::{LeaseId, ShardId, Timestamp};
 use aspen_core::state::LeaseImage;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact};
-use aspen_protocol::{LeaseInfo, Request, Response};
+use aspen_protocol::{LeaseInfo, request};
 
 use crate::arguments::to_key;
 use crate::error::Error;
@@ -83,11 +83,8 @@ impl Leases<'_> {
 
     /// Returns a lease's remaining time and keys, or `None` if it no longer exists.
     pub async fn get(self, lease: Lease) -> Result<Option<LeaseInfo>, Error> {
-        let request = Request::Lease { shard: lease.shard, lease: lease.id };
-        match self.client.send(lease.shard, &request).await? {
-            Response::Lease(info) => Ok(info),
-            _ => Err(Error::protocol()),
-        }
+        let request = request::Lease { shard: lease.shard, lease: lease.id };
+        self.client.send(lease.shard, request).await
     }
 
     /// Returns a shard's leases with ids above `after`, including those that back TTLs, and a
@@ -99,10 +96,8 @@ impl Leases<'_> {
     ) -> Result<(Timestamp, Vec<LeaseImage>), Error> {
         let mut all = vec![];
         loop {
-            let request = Request::Leases { shard, after };
-            let Response::Leases(page) = self.client.send(shard, &request).await? else {
-                return Err(Error::protocol());
-            };
+            let request = request::Leases { shard, after };
+            let page = self.client.send(shard, request).await?;
             after = page.leases.last().map_or(after, |last| last.lease);
             all.extend(page.leases);
             if !page.more {

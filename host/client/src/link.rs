@@ -23,7 +23,7 @@ use aspen_core::entry::{Outcome, OutcomeKind};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
 use aspen_net::limits::IDLE_TIMEOUT;
 use aspen_net::{Backoff, NetError, PeerAddr, Purpose, Transport};
-use aspen_protocol::{ClusterInfo, ErrorReply, Request, Response, Timed};
+use aspen_protocol::{ClusterInfo, ErrorReply, Request, Response, Timed, TypedRequest, request};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -164,43 +164,42 @@ impl Link {
     }
 
     /// Sends a request to any replica of `shard`.
-    pub async fn send_to_replica(
+    pub async fn send_to_replica<R: TypedRequest>(
         &self,
         shard: ShardId,
-        request: &Request,
-    ) -> Result<Response, Error> {
+        request: R,
+    ) -> Result<R::Reply, Error> {
         self.send_to_replica_within(shard, Duration::ZERO, request).await
     }
 
     /// Like [`Self::send_to_replica`], for a request that may block on the node for this long.
-    pub async fn send_to_replica_within(
+    pub async fn send_to_replica_within<R: TypedRequest>(
         &self,
         shard: ShardId,
         wait: Duration,
-        request: &Request,
-    ) -> Result<Response, Error> {
-        let attempt = self.attempt + wait;
-        Ok(self.send(Target::Replica(shard), attempt, &|| self.encode(request)).await?.response)
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        self.request(Target::Replica(shard), self.attempt + wait, request).await
     }
 
     /// Sends a request that may run for up to `min_timeout` to any node.
-    pub async fn send_to_any(
+    pub async fn send_to_any<R: TypedRequest>(
         &self,
         min_timeout: Duration,
-        request: &Request,
-    ) -> Result<Response, Error> {
-        let attempt = self.attempt.max(min_timeout);
-        Ok(self.send(Target::AnyNode, attempt, &|| self.encode(request)).await?.response)
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        self.request(Target::AnyNode, self.attempt.max(min_timeout), request).await
     }
 
     /// Sends a request to one node, without retries.
-    pub async fn send_to_node(
+    pub async fn send_to_node<R: TypedRequest>(
         &self,
         node: &PeerAddr,
-        request: &Request,
-    ) -> Result<Response, Error> {
-        match self.attempt(Target::AnyNode, node, self.encode(request), self.attempt).await {
-            Attempt::Done(response) => Ok(response),
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let body = self.encode(&request.into());
+        match self.attempt(Target::AnyNode, node, body, self.attempt).await {
+            Attempt::Done(response) => reply_to::<R>(response),
             Attempt::Denied(reason) => Err(Error::denied(&reason)),
             Attempt::Fail(error) => Err(error),
             Attempt::Throttled { refused, .. } => Err(refused.into()),
@@ -232,17 +231,9 @@ impl Link {
 
     /// Fetches and caches the placement map.
     pub async fn cluster(&self) -> Result<ClusterInfo, Error> {
-        match self
-            .send(Target::AnyNode, self.attempt, &|| self.encode(&Request::Cluster))
-            .await?
-            .response
-        {
-            Response::Cluster(info) => {
-                self.table().learn(&info);
-                Ok(info)
-            }
-            _ => Err(Error::protocol()),
-        }
+        let info = self.request(Target::AnyNode, self.attempt, request::Cluster).await?;
+        self.table().learn(&info);
+        Ok(info)
     }
 
     /// Switches to another node for requests that any node can serve.
@@ -251,6 +242,16 @@ impl Link {
     /// partitioned or unaware that it was removed.
     pub fn rotate(&self) {
         self.table().rotate();
+    }
+
+    async fn request<R: TypedRequest>(
+        &self,
+        target: Target,
+        attempt: Duration,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let request = request.into();
+        reply_to::<R>(self.send(target, attempt, &|| self.encode(&request)).await?.response)
     }
 
     /// Boxed so that the request path is compiled once in this crate, not in every application.
@@ -441,6 +442,11 @@ impl Link {
     fn table(&self) -> MutexGuard<'_, RoutingTable> {
         self.table.lock().expect("lock is not poisoned")
     }
+}
+
+/// Extracts the reply to a request of type `R`. Any other response is a protocol error.
+pub fn reply_to<R: TypedRequest>(response: Response) -> Result<R::Reply, Error> {
+    R::reply(response).ok_or_else(Error::protocol)
 }
 
 /// Returns a reason that a node reported.

@@ -12,7 +12,7 @@ use aspen_core::key::Key;
 use aspen_core::transaction::Read;
 use aspen_core::view::Page;
 use aspen_core::view::Record;
-use aspen_protocol::{Consistency, Request, Response, ScanRequest};
+use aspen_protocol::{Consistency, ScanRequest, request};
 
 use crate::client::Client;
 use crate::client::requests::outcome;
@@ -63,13 +63,13 @@ impl Client {
         consistency: Consistency,
     ) -> Result<ConditionalRead<Records>, Error> {
         let count = keys.len();
-        let request = Request::Get { shard, keys, reads, consistency };
-        match self.send_read(shard, &request, consistency).await? {
-            Response::Records { revision, records } if records.len() == count => {
+        let request = request::Get { shard, keys, reads, consistency };
+        match self.send_read(shard, request, consistency).await? {
+            Ok((revision, records)) if records.len() == count => {
                 Ok(Ok(Records { revision, records }))
             }
-            Response::Records { .. } => Err(Error::protocol()),
-            other => Ok(Err(outcome(other)?)),
+            Ok(_) => Err(Error::protocol()),
+            Err(failure) => Ok(Err(outcome(&failure)?)),
         }
     }
 
@@ -79,9 +79,9 @@ impl Client {
         scan: ScanRequest,
     ) -> Result<ConditionalRead<Page>, Error> {
         let (shard, consistency) = (scan.shard, scan.consistency);
-        match self.send_read(shard, &Request::Scan(scan), consistency).await? {
-            Response::Page(page) => Ok(Ok(page)),
-            other => Ok(Err(outcome(other)?)),
+        match self.send_read(shard, scan, consistency).await? {
+            Ok(page) => Ok(Ok(page)),
+            Err(failure) => Ok(Err(outcome(&failure)?)),
         }
     }
 }

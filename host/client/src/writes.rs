@@ -9,7 +9,7 @@ mod delete_range;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Revision, ShardId, Timestamp, Version};
 use aspen_core::transaction::{Expiry, OperationResult, Transact, WriteOp};
-use aspen_protocol::Request;
+use aspen_protocol::request;
 
 use crate::arguments::{to_key, to_value};
 use crate::client::Client;
@@ -120,7 +120,7 @@ impl Client {
             Home::One(shard) => self.propose(shard, &Command::Transact(transact)).await?,
             Home::Many { coordinator: shard } => {
                 let request =
-                    |request| Request::CrossShard { shard, request, transact: transact.clone() };
+                    |request| request::CrossShard { shard, request, transact: transact.clone() };
                 self.propose_as(shard, request).await?
             }
         };

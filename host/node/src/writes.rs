@@ -71,7 +71,7 @@ pub async fn write(
     }
     add_elapsed(&mut waits.checks, &mut since);
     let until = since + LOCKED_WAIT;
-    tracing::trace!(target: "aspen::timeline", "proposes");
+    tracing::trace!(target: "aspen::timeline", "proposing");
     loop {
         let pass = match &written.command {
             Command::Call(call) => {
@@ -88,7 +88,7 @@ pub async fn write(
             Some(pass) => propose_heavy(&replica, entry.clone(), pass).await,
         };
         add_elapsed(&mut waits.log, &mut since);
-        tracing::trace!(target: "aspen::timeline", "has the outcome");
+        tracing::trace!(target: "aspen::timeline", "outcome received");
         let outcome = outcome?;
         let Some(by) = locked_by(&outcome) else { return Ok(outcome) };
         let freed = Box::pin(wait_for(node, &replica, by, until)).await;

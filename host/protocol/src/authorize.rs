@@ -23,7 +23,9 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
     }
     match request {
         // Every client needs the addresses and its own session. `redact` filters the rest.
-        Request::Cluster | Request::Access | Request::Note { .. } | Request::Lease { .. } => Ok(()),
+        Request::Cluster | Request::Access | Request::CallLog { .. } | Request::Lease { .. } => {
+            Ok(())
+        }
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
         Request::Audit { .. } | Request::SetBudget { .. } => grant.must(Permission::Admin),
@@ -72,13 +74,13 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         Request::OpenView { range, .. } | Request::OpenHistorical { range, .. } => {
             grant.read_range(range)
         }
-        Request::Passed { range, .. } => grant.read_range(range),
+        Request::Watermark { range, .. } => grant.read_range(range),
         Request::Changes(changes) => grant.read_range(&changes.range),
         // The response contains the results of other clients' calls.
         Request::ReplayCall { .. } => grant.read_range(&KeyRange::all()),
         Request::Describe { component } => grant.describe(component),
         Request::History { name } => grant.describe(&ComponentRef::Name(name.clone())),
-        Request::Notes { of, .. } => match of.as_ref().and_then(ComponentRef::name) {
+        Request::CallLogs { of, .. } => match of.as_ref().and_then(ComponentRef::name) {
             Some(name) => grant.deploy(name),
             None => grant.deploy_any(),
         },

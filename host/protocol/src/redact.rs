@@ -87,7 +87,7 @@ impl<'a> Redactor<'a> {
             }
             Response::Metrics(metrics) => self.metrics(metrics),
             Response::Statistics(all) => self.statistics(all),
-            Response::Notes(notes) => notes.retain_mut(|note| self.note(note)),
+            Response::CallLogs(notes) => notes.retain_mut(|note| self.note(note)),
             Response::Lease(lease) => {
                 lease.iter_mut().for_each(|it| it.keys.retain(|key| grant.read(key).is_ok()));
                 lease.take_if(|it| it.owner != self.owner && it.keys.is_empty());
@@ -109,7 +109,7 @@ impl<'a> Redactor<'a> {
             Response::Placed { .. } | Response::Joined { .. } | Response::AccessChanged { .. } => {}
             Response::View(_) | Response::ViewClosed | Response::Manifest(_) => {}
             Response::ProfileSwitched | Response::Verifying { .. } | Response::SignatureAdded => {}
-            Response::ChangeLog(_) | Response::Passed { .. } | Response::Time(_) => {}
+            Response::ChangeLog(_) | Response::Watermark { .. } | Response::Time(_) => {}
         }
     }
 

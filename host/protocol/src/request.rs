@@ -137,13 +137,13 @@ requests! {
     } -> History(Alias);
 
     /// List the logs of calls that logged output or faulted. Leader of `shard` only.
-    Notes {
+    CallLogs {
         shard: ShardId,
         /// Only include entries after this index.
         after: LogIndex,
         /// Only include calls to this alias or component.
         of: Option<ComponentRef>,
-    } -> Notes(Vec<CallNote>);
+    } -> CallLogs(Vec<CallNote>);
 
     /// List per-function statistics. Leader of `shard` only.
     Statistics { shard: ShardId } -> Statistics(Vec<FunctionStatistics>);
@@ -169,7 +169,7 @@ requests! {
 
     /// Get the log of one of the caller's own calls, unless it logged nothing or has been evicted.
     /// Leader of `shard` only.
-    Note { shard: ShardId, request: RequestId } as Notes;
+    CallLog { shard: ShardId, request: RequestId } as CallLogs;
 
     /// Get this node's disk usage.
     Disk -> Disk(info::DiskUse);
@@ -190,7 +190,8 @@ requests! {
     /// Wait until a shard has applied every change to `range` committed at or before `time`. Leader
     /// of `shard` only.
     /// No revision after the returned one has a change at or before that time.
-    Passed { shard: ShardId, range: KeyRange, time: Timestamp } -> Passed { revision: Revision };
+    Watermark { shard: ShardId, range: KeyRange, time: Timestamp }
+        -> Watermark { revision: Revision };
 
     /// List a shard's leases with ids greater than `after`. Leader of `shard` only.
     Leases { shard: ShardId, after: LeaseId } -> Leases(info::LeasePage);

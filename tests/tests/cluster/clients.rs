@@ -99,13 +99,13 @@ fn about_keys() -> Vec<Request> {
         }),
         Request::OpenView { shard, range: range.clone() },
         Request::OpenHistorical { shard, range: range.clone(), at },
-        Request::Passed { shard, range, time: Timestamp::new(1) },
+        Request::Watermark { shard, range, time: Timestamp::new(1) },
         Request::CloseView { view: ViewId::new(3) },
         Request::CrossShard { shard, request, transact },
         Request::CrossShardCall { shard, request, call },
         Request::Query(query.clone()),
         Request::QueryHistorical { query, at },
-        Request::Note { shard, request },
+        Request::CallLog { shard, request },
     ]
 }
 
@@ -134,7 +134,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Component { component, offset: 0 },
         Request::Describe { component: "shop".parse().unwrap() },
         Request::History { name: name("shop") },
-        Request::Notes { shard, after: LogIndex::new(0), of: None },
+        Request::CallLogs { shard, after: LogIndex::new(0), of: None },
         Request::Statistics { shard },
         Request::Schedules { shard },
         Request::CatalogLog { shard, after: Default::default() },

@@ -239,8 +239,12 @@ fn requests() -> Vec<Request> {
         Request::Lease { shard: SHARD, lease: LeaseId::new(3) },
         Request::Describe { component: "n".parse().unwrap() },
         Request::History { name: Name::new("n").unwrap() },
-        Request::Note { shard: SHARD, request: request_id() },
-        Request::Notes { shard: SHARD, after: LogIndex::new(300), of: Some("n".parse().unwrap()) },
+        Request::CallLog { shard: SHARD, request: request_id() },
+        Request::CallLogs {
+            shard: SHARD,
+            after: LogIndex::new(300),
+            of: Some("n".parse().unwrap()),
+        },
         Request::Statistics { shard: SHARD },
         Request::Schedules { shard: SHARD },
         Request::SwitchProfile { shard: SHARD, profile: ProfileId::new(300) },
@@ -348,7 +352,7 @@ fn responses_about_functions() -> Vec<Response> {
             history: vec![access::pointed()],
             canary: Some(Canary { pointed: access::pointed(), percent: 5 }),
         }),
-        Response::Notes(vec![CallNote {
+        Response::CallLogs(vec![CallNote {
             shard: SHARD,
             index: LogIndex::new(300),
             time: Timestamp::new(300),

@@ -150,7 +150,7 @@ fn process_request_has_one_id_from_the_client_to_apply() {
     let said = |what: &str, place: &str| {
         events.iter().any(|it| it["fields"]["message"] == what && it[place]["id"] == sent["id"])
     };
-    assert!(said("applied", "fields") && said("answered", "span"), "{sent} in {events:?}");
+    assert!(said("applied", "fields") && said("completed", "span"), "{sent} in {events:?}");
 }
 
 #[test]

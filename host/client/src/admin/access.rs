@@ -11,7 +11,7 @@ use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, Owner};
 use aspen_core::key::Pattern;
 use aspen_net::PeerAddr;
-use aspen_protocol::{BudgetUsage, ClientUsage, Holdings, Request, Response};
+use aspen_protocol::{BudgetUsage, ClientUsage, Holdings, request};
 
 use crate::arguments::to_name;
 use crate::error::Error;
@@ -23,38 +23,26 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 impl Admin<'_> {
     /// Returns the access policy as stored in a backup. Requires the `backup` permission.
     pub async fn policy(self) -> Result<Policy, Error> {
-        match self.client.link().send_to_any(Duration::ZERO, &Request::Policy).await? {
-            Response::Policy(policy) => Ok(*policy),
-            _ => Err(Error::protocol()),
-        }
+        let policy = self.client.link().send_to_any(Duration::ZERO, request::Policy).await?;
+        Ok(*policy)
     }
 
     /// Returns the access list and its epoch. Non-administrators see only their own part. Epoch 0
     /// means that there is no list yet and every ticket has administrator access.
     pub async fn access(self) -> Result<(u64, AccessList), Error> {
-        match self.client.link().send_to_any(Duration::ZERO, &Request::Access).await? {
-            Response::Access { epoch, list } => Ok((epoch, *list)),
-            _ => Err(Error::protocol()),
-        }
+        let (epoch, list) = self.client.link().send_to_any(Duration::ZERO, request::Access).await?;
+        Ok((epoch, *list))
     }
 
     /// Returns per-client usage for each node, or `Err` if it does not respond.
     pub async fn usage(self) -> Vec<(PeerAddr, Result<Vec<ClientUsage>, Error>)> {
-        let usage = |response| match response {
-            Response::Usage(usage) => Some(usage),
-            _ => None,
-        };
-        self.send_to_all_nodes(&Request::Usage, usage).await
+        self.send_to_all_nodes(request::Usage).await
     }
 
     /// Returns the shared resources held by each owner, in shard order. Requires the `admin`
     /// permission.
     pub async fn holdings(self) -> Result<Vec<Vec<(Owner, Holdings)>>, Error> {
-        let of_shard =
-            async |shard| match self.client.send(shard, &Request::Holdings { shard }).await? {
-                Response::Holdings(holdings) => Ok(holdings),
-                _ => Err(Error::protocol()),
-            };
+        let of_shard = async |shard| self.client.send(shard, request::Holdings { shard }).await;
         self.client.read_all_shards(of_shard).await
     }
 
@@ -79,10 +67,10 @@ impl Admin<'_> {
         prefix: &Pattern,
         units: Option<NonZeroU32>,
     ) -> Result<(), Error> {
-        let request = Request::SetBudget { prefix: prefix.to_prefix(), units };
+        let request = request::SetBudget { prefix: prefix.to_prefix(), units };
         self.client
             .link()
-            .send_to_any(Duration::ZERO, &request)
+            .send_to_any(Duration::ZERO, request)
             .await
             .map_err(Error::in_write)
             .map(drop)
@@ -90,41 +78,20 @@ impl Admin<'_> {
 
     /// Returns prefix budgets and their usage for each node, or `Err` if it does not respond.
     pub async fn budgets(self) -> Vec<(PeerAddr, Result<Vec<BudgetUsage>, Error>)> {
-        let budgets = |response| match response {
-            Response::Budgets(budgets) => Some(budgets),
-            _ => None,
-        };
-        self.send_to_all_nodes(&Request::Budgets, budgets).await
+        self.send_to_all_nodes(request::Budgets).await
     }
 
     /// Returns up to 1,000 audit events of one kind with numbers above `after`. Events are numbered
     /// consecutively from 1, so a gap indicates events that are no longer retained.
     pub async fn audit(self, kind: AuditKind, after: u64) -> Result<Vec<(u64, AuditEvent)>, Error> {
-        match self
-            .client
-            .link()
-            .send_to_any(Duration::ZERO, &Request::Audit { kind, after })
-            .await?
-        {
-            Response::Audit(events) => Ok(events),
-            _ => Err(Error::protocol()),
-        }
+        self.client.link().send_to_any(Duration::ZERO, request::Audit { kind, after }).await
     }
 
     /// Registers a publisher's signature, so that aliases that require one accept the component.
     pub async fn add_signature(self, name: &str, signature: Signature) -> Result<(), Error> {
         let request =
-            Request::AddSignature { name: to_name(name)?, signature: Box::new(signature) };
-        match self
-            .client
-            .link()
-            .send_to_any(Duration::ZERO, &request)
-            .await
-            .map_err(Error::in_write)?
-        {
-            Response::SignatureAdded => Ok(()),
-            _ => Err(Error::bad_outcome()),
-        }
+            request::AddSignature { name: to_name(name)?, signature: Box::new(signature) };
+        self.client.link().send_to_any(Duration::ZERO, request).await.map_err(Error::in_write)
     }
 
     /// Changes the access list and waits until no node uses the old list, which takes up to 11 s if
@@ -135,16 +102,12 @@ impl Admin<'_> {
     /// `NotFound` for an unknown role or principal; `FailedPrecondition` if the change is not
     /// allowed.
     pub async fn change_access(self, change: AccessChange) -> Result<Vec<NodeId>, Error> {
-        let request = Request::ChangeAccess(change);
-        match self
+        let (_, silent) = self
             .client
             .link()
-            .send_to_any(CHANGE_TIMEOUT, &request)
+            .send_to_any(CHANGE_TIMEOUT, change)
             .await
-            .map_err(Error::in_reconfiguration)?
-        {
-            Response::AccessChanged { silent, .. } => Ok(silent),
-            _ => Err(Error::bad_outcome()),
-        }
+            .map_err(Error::in_reconfiguration)?;
+        Ok(silent)
     }
 }

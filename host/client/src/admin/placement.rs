@@ -9,7 +9,7 @@ use std::time::Duration;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
 use aspen_net::{PeerAddr, PeerId, Secret};
-use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, Request, Response};
+use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, request};
 use tokio::time::sleep;
 
 use crate::error::Error;
@@ -44,12 +44,9 @@ impl Admin<'_> {
         address: &PeerAddr,
         proof: Option<JoinProof>,
     ) -> Result<(NodeId, Vec<PeerId>), Error> {
-        let join = Request::Join { address: address.to_string(), version: PROTOCOL_VERSION, proof };
-        let Response::Joined { epoch, node, clients } =
-            self.client.send(ShardId::SYSTEM, &join).await.map_err(Error::in_reconfiguration)?
-        else {
-            return Err(Error::bad_outcome());
-        };
+        let join = request::Join { address: address.to_string(), version: PROTOCOL_VERSION, proof };
+        let (epoch, node, clients) =
+            self.client.send(ShardId::SYSTEM, join).await.map_err(Error::in_reconfiguration)?;
         self.client.link().observe_epoch(epoch);
         Ok((node, clients.iter().map(|key| PeerId::from_bytes(*key.as_bytes())).collect()))
     }
@@ -102,8 +99,8 @@ impl Admin<'_> {
         // The node that answered has no replica of the shard.
         let replicas = info.placement.replicas(shard).map(|it| it.now.clone()).unwrap_or_default();
         for address in replicas.iter().filter_map(|id| info.placement.address(*id)?.parse().ok()) {
-            let requests = self.client.link().send_to_node(&address, &Request::Cluster).await;
-            if let Ok(Response::Cluster(info)) = requests
+            let requests = self.client.link().send_to_node(&address, request::Cluster).await;
+            if let Ok(info) = requests
                 && let Some(leader) = known(&info)
             {
                 return Ok(Some(leader));
@@ -113,17 +110,10 @@ impl Admin<'_> {
     }
 
     async fn place(self, change: PlacementChange) -> Result<Option<NodeId>, Error> {
-        self.change_map(&Request::Place(change)).await
-    }
-
-    async fn change_map(self, request: &Request) -> Result<Option<NodeId>, Error> {
-        match self.client.send(ShardId::SYSTEM, request).await.map_err(Error::in_reconfiguration)? {
-            Response::Placed { epoch, node } => {
-                self.client.link().observe_epoch(epoch);
-                Ok(node)
-            }
-            _ => Err(Error::bad_outcome()),
-        }
+        let placed = self.client.send(ShardId::SYSTEM, change).await;
+        let (epoch, node) = placed.map_err(Error::in_reconfiguration)?;
+        self.client.link().observe_epoch(epoch);
+        Ok(node)
     }
 
     /// Polls the nodes in turn until the placement map includes this client's changes and satisfies

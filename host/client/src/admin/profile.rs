@@ -1,7 +1,7 @@
 //! Profiles: the execution settings for functions. Like code and input, they affect outcomes.
 
 use aspen_core::ids::{NodeId, ProfileId, ShardId};
-use aspen_protocol::{NodeStatus, Request, Response};
+use aspen_protocol::{NodeStatus, request};
 
 use crate::error::{Error, ErrorKind};
 use crate::handles::Admin;
@@ -61,21 +61,16 @@ impl Admin<'_> {
     /// shards may have been updated; repeat the request to finish.
     pub async fn switch_profile(self, profile: ProfileId) -> Result<(), Error> {
         let switched = self.client.update_all_shards(|shard| async move {
-            match self
-                .client
-                .send(shard, &Request::SwitchProfile { shard, profile })
+            self.client
+                .send(shard, request::SwitchProfile { shard, profile })
                 .await
-                .map_err(Error::in_reconfiguration)?
-            {
-                Response::ProfileSwitched => Ok(()),
-                _ => Err(Error::bad_outcome()),
-            }
+                .map_err(Error::in_reconfiguration)
         });
         switched.await?;
         // A node can require only a version that it supports, and the newest node might not lead
         // any shard.
-        let again = Request::SwitchProfile { shard: ShardId::new(0), profile };
-        for (_, answer) in self.send_to_all_nodes(&again, Some).await {
+        let again = request::SwitchProfile { shard: ShardId::new(0), profile };
+        for (_, answer) in self.send_to_all_nodes(again).await {
             if let Err(error) = answer
                 && error.kind() == ErrorKind::InvalidArgument
             {

@@ -8,7 +8,7 @@ use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_core::key::Pattern;
 use aspen_core::state::{Amount, Quota, QuotaLimit};
-use aspen_protocol::{Request, Response};
+use aspen_protocol::request;
 
 use crate::error::Error;
 use crate::handles::Admin;
@@ -49,10 +49,8 @@ impl Admin<'_> {
     /// that they can read or write.
     pub async fn quotas(self) -> Result<Vec<QuotaUsage>, Error> {
         let requests = self.client.read_all_shards(|shard| async move {
-            match self.client.send(shard, &Request::Quotas { shard }).await? {
-                Response::Quotas(quotas) => Ok((shard, quotas)),
-                _ => Err(Error::protocol()),
-            }
+            let quotas = self.client.send(shard, request::Quotas { shard }).await?;
+            Ok((shard, quotas))
         });
         let mut all: BTreeMap<Pattern, Vec<(ShardId, Quota)>> = BTreeMap::new();
         for (shard, quotas) in requests.await? {

@@ -3,7 +3,7 @@
 use aspen_core::entry::Command;
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::state::{CatalogChange, ChangeLogStatus, Retention};
-use aspen_protocol::{Request, Response};
+use aspen_protocol::request;
 
 use crate::error::Error;
 use crate::handles::Admin;
@@ -26,10 +26,8 @@ impl Admin<'_> {
     pub async fn change_logs(self) -> Result<Vec<(ShardId, ChangeLogStatus)>, Error> {
         self.client
             .read_all_shards(|shard| async move {
-                match self.client.send(shard, &Request::ChangeLog { shard }).await? {
-                    Response::ChangeLog(log) => Ok((shard, log)),
-                    _ => Err(Error::protocol()),
-                }
+                let log = self.client.send(shard, request::ChangeLog { shard }).await?;
+                Ok((shard, log))
             })
             .await
     }
@@ -41,9 +39,6 @@ impl Admin<'_> {
         shard: ShardId,
         after: Timestamp,
     ) -> Result<Vec<CatalogChange>, Error> {
-        match self.client.send(shard, &Request::CatalogLog { shard, after }).await? {
-            Response::CatalogLog(changes) => Ok(changes),
-            _ => Err(Error::protocol()),
-        }
+        self.client.send(shard, request::CatalogLog { shard, after }).await
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
 use aspen_core::state::{StateHash, Verification};
 use aspen_net::{Backoff, PeerAddr};
-use aspen_protocol::{Request, Response};
+use aspen_protocol::request;
 use futures::future::join_all;
 use snafu::Snafu;
 use tokio::time::{Instant, sleep};
@@ -134,10 +134,7 @@ impl Admin<'_> {
         shard: ShardId,
         report: impl Fn(VerifyProgress),
     ) -> Result<ShardVerification, Error> {
-        let index = match self.client.send(shard, &Request::Verify { shard }).await? {
-            Response::Verifying { index } => index,
-            _ => return Err(Error::protocol()),
-        };
+        let index = self.client.send(shard, request::Verify { shard }).await?;
         let placement = self.wait_for_placement(|_| true).await?.placement;
         let nodes = placement.replicas(shard).ok_or_else(Error::protocol)?.now.iter();
         let nodes = nodes.filter_map(|node| Some((*node, placement.address(*node)?)));
@@ -168,14 +165,14 @@ impl Admin<'_> {
         address: &PeerAddr,
         report: impl Fn(u64, u64),
     ) -> Result<StateHash, VerificationError> {
-        let (request, limit) = (Request::Verified { shard, index }, self.client.link().timeout());
+        let (request, limit) = (request::Verified { shard, index }, self.client.link().timeout());
         let (mut before, mut since) = (None, Instant::now());
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut is_silent = false;
         loop {
-            let found = match self.client.link().send_to_node(address, &request).await {
-                Ok(Response::Verified(found)) => Some(found),
-                Ok(_) => return Err(not_reached(Error::protocol())),
+            let found = match self.client.link().send_to_node(address, request.clone()).await {
+                Ok(found) => Some(found),
+
                 Err(error) if is_silent => return Err(not_reached(error)),
                 Err(_) => None,
             };

@@ -10,12 +10,14 @@ use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
 use aspen_core::refusal::Refusal;
-use aspen_protocol::{Consistency, ErrorReply, Request, Response};
+use aspen_protocol::{Consistency, ErrorReply, TypedRequest, request};
+use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::link::reply_to;
 use crate::session::Session;
 
 /// How long a node may take to respond to an upload. The leader compiles for up to 20 s, then waits
@@ -49,17 +51,23 @@ impl Client {
     }
 
     /// Sends a read-only or idempotent request to a shard's leader.
-    pub(crate) async fn send(&self, shard: ShardId, request: &Request) -> Result<Response, Error> {
-        Ok(self.link().send_to_leader(shard, || self.link().encode(request)).await?.response)
+    pub(crate) async fn send<R: TypedRequest>(
+        &self,
+        shard: ShardId,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let request = request.into();
+        let delivery = self.link().send_to_leader(shard, || self.link().encode(&request)).await?;
+        reply_to::<R>(delivery.response)
     }
 
     /// Sends a request to a shard's leader, or to any replica if a stale response is acceptable.
-    pub(crate) async fn send_read(
+    pub(crate) async fn send_read<R: TypedRequest>(
         &self,
         shard: ShardId,
-        request: &Request,
+        request: R,
         consistency: Consistency,
-    ) -> Result<Response, Error> {
+    ) -> Result<R::Reply, Error> {
         match consistency {
             Consistency::Linearizable => self.send(shard, request).await,
             Consistency::Stale { .. } => self.link().send_to_replica(shard, request).await,
@@ -74,7 +82,7 @@ impl Client {
     ) -> Result<Outcome, Error> {
         let write = |request| {
             let (request, command) = (Some(request), command.clone());
-            Request::Write { shard, request, command }
+            request::Write { shard, request, command }
         };
         let min_timeout = match command {
             Command::Upload(_) => UPLOAD_TIMEOUT,
@@ -97,31 +105,34 @@ impl Client {
     }
 
     /// Like [`Self::propose`], for any kind of request.
-    pub(crate) async fn propose_as(
+    pub(crate) async fn propose_as<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,
-        request: impl Fn(RequestId) -> Request + Sync,
+        request: impl Fn(RequestId) -> R + Sync,
     ) -> Result<Outcome, Error> {
         Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
     }
 
     /// Like [`Self::propose_as`], but allows the node `min_timeout` to respond. Also returns the
     /// request id.
-    pub(crate) async fn propose_within(
+    pub(crate) async fn propose_within<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,
         min_timeout: Duration,
-        request: impl Fn(RequestId) -> Request + Sync,
+        request: impl Fn(RequestId) -> R + Sync,
     ) -> Result<(Outcome, RequestId), Error> {
         loop {
             let session = self.session(shard).await?;
             let slot = session.slot().await;
             let id = slot.request();
             tracing::debug!(target: "aspen::request", %id, %shard, "sending write");
-            let body = || self.link().encode(&request(id));
+            let body = || self.link().encode(&request(id).into());
             let delivery = self.link().send_to_leader_within(shard, min_timeout, body).await;
             let delivery = delivery.map_err(Error::in_write)?;
-            match outcome(delivery.response).map_err(Error::in_write)? {
+            match reply_to::<R>(delivery.response)
+                .and_then(|bytes| outcome(&bytes))
+                .map_err(Error::in_write)?
+            {
                 Outcome::Refused(Refusal::SessionUnknown) => {
                     self.drop_session(shard, &session).await;
                     if delivery.repeated {
@@ -157,9 +168,9 @@ impl Client {
         if let Some(session) = &*slot {
             return Ok(session.clone());
         }
-        let request = Request::Write { shard, request: None, command: Command::OpenSession };
+        let request = request::Write { shard, request: None, command: Command::OpenSession };
         let Outcome::SessionOpened { session } =
-            outcome(Box::pin(self.send(shard, &request)).await?)?
+            outcome(&Box::pin(self.send(shard, request)).await?)?
         else {
             return Err(Error::protocol());
         };
@@ -173,8 +184,7 @@ impl Client {
     }
 }
 
-/// Reads the outcome in a response; any other response is an error.
-pub(crate) fn outcome(response: Response) -> Result<Outcome, Error> {
-    let Response::Outcome(bytes) = response else { return Err(Error::protocol()) };
-    decode(&bytes).map_err(|_| Error::protocol())
+/// Decodes the outcome in a reply.
+pub(crate) fn outcome(bytes: &[u8]) -> Result<Outcome, Error> {
+    decode(bytes).map_err(|_| Error::protocol())
 }

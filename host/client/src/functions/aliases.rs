@@ -6,7 +6,7 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
 use aspen_core::ids::{ComponentHash, ShardId};
 use aspen_core::view::Alias;
-use aspen_protocol::{ComponentInfo, Request, Response};
+use aspen_protocol::{ComponentInfo, request};
 
 use crate::arguments::to_name;
 use crate::error::Error;
@@ -88,19 +88,14 @@ impl Functions<'_> {
     /// # Errors
     /// `NotFound` if the alias or component does not exist.
     pub async fn history(self, name: &str) -> Result<Alias, Error> {
-        let request = Request::History { name: to_name(name)? };
-        match self.client.send(ShardId::new(0), &request).await? {
-            Response::History(alias) if !alias.history.is_empty() => Ok(alias),
-            _ => Err(Error::protocol()),
-        }
+        let request = request::History { name: to_name(name)? };
+        let alias = self.client.send(ShardId::new(0), request).await?;
+        if alias.history.is_empty() { Err(Error::protocol()) } else { Ok(alias) }
     }
 
     /// Returns all aliases and their components.
     pub async fn list(self) -> Result<Vec<ComponentInfo>, Error> {
-        match self.client.send(ShardId::new(0), &Request::Components).await? {
-            Response::Components(components) => Ok(components),
-            _ => Err(Error::protocol()),
-        }
+        self.client.send(ShardId::new(0), request::Components).await
     }
 
     /// Returns a component as it was uploaded.
@@ -110,11 +105,8 @@ impl Functions<'_> {
     pub async fn download(self, component: ComponentHash) -> Result<Vec<u8>, Error> {
         let mut whole = vec![];
         loop {
-            let request = Request::Component { component, offset: whole.len() as u64 };
-            let Response::ComponentPart(part) = self.client.send(ShardId::new(0), &request).await?
-            else {
-                return Err(Error::protocol());
-            };
+            let request = request::Component { component, offset: whole.len() as u64 };
+            let part = self.client.send(ShardId::new(0), request).await?;
             whole.extend_from_slice(&part.bytes);
             if whole.len() as u64 >= part.total {
                 return Ok(whole);
@@ -130,10 +122,7 @@ impl Functions<'_> {
     /// # Errors
     /// `NotFound` if the alias or component does not exist.
     pub async fn describe(self, component: &str) -> Result<Manifest, Error> {
-        let request = Request::Describe { component: to_component(component)? };
-        match self.client.send(ShardId::new(0), &request).await? {
-            Response::Manifest(manifest) => Ok(manifest),
-            _ => Err(Error::protocol()),
-        }
+        let request = request::Describe { component: to_component(component)? };
+        self.client.send(ShardId::new(0), request).await
     }
 }

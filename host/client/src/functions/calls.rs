@@ -10,7 +10,7 @@ use aspen_core::function::Call;
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, RequestId, Revision, ShardId};
 use aspen_core::transaction::Read;
 use aspen_core::val::{Val, decode_vals, encode_vals};
-use aspen_protocol::{Query, Request, Response};
+use aspen_protocol::{Query, TypedRequest, request};
 use bytes::Bytes;
 
 use crate::arguments::to_key;
@@ -86,7 +86,7 @@ impl Client {
         let shard = self.router().shard(call.key.as_bytes());
         let write = |request| {
             let (request, command) = (Some(request), Command::Call(call.clone()));
-            Request::Write { shard, request, command }
+            request::Write { shard, request, command }
         };
         self.propose_call(shard, write).await
     }
@@ -109,15 +109,15 @@ impl Client {
     ) -> Result<CallReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
         let shard = self.router().shard(call.key.as_bytes());
-        let request = |request| Request::CrossShardCall { shard, request, call: call.clone() };
+        let request = |request| request::CrossShardCall { shard, request, call: call.clone() };
         self.propose_call(shard, request).await
     }
 
     /// Proposes a call. If the function faults, fetches its log lines to report the cause.
-    async fn propose_call(
+    async fn propose_call<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,
-        write: impl Fn(RequestId) -> Request + Sync,
+        write: impl Fn(RequestId) -> R + Sync,
     ) -> Result<CallReply, Error> {
         let (outcome, request) = self.propose_within(shard, Duration::ZERO, write).await?;
         let log = match outcome {
@@ -176,15 +176,13 @@ impl Client {
         let shard = self.router().shard(call.key.as_bytes());
         let consistency = at.consistency();
         let query = Query { shard, call, consistency, dry_run };
-        let request = match at.historical() {
-            None => Request::Query(query),
-            Some(at) => Request::QueryHistorical { query, at },
+        let reply = match at.historical() {
+            None => self.send_read(shard, query, consistency).await,
+            Some(at) => {
+                self.send_read(shard, request::QueryHistorical { query, at }, consistency).await
+            }
         };
-        let answer = self.send_read(shard, &request, consistency).await;
-        match answer.map_err(|error| error.about(shard))? {
-            Response::Query(ran) => Ok(ran),
-            _ => Err(Error::protocol()),
-        }
+        reply.map_err(|error| error.about(shard))
     }
 }
 
@@ -203,11 +201,9 @@ impl Functions<'_> {
         revision: Revision,
         component: ComponentHash,
     ) -> Result<(DryRunReply, DryRunReply), Error> {
-        let request = Request::ReplayCall { shard, revision, component };
-        match self.client.send(shard, &request).await.map_err(|error| error.about(shard))? {
-            Response::ReplayedCall(ran) => Ok((ran.was.into(), ran.now.into())),
-            _ => Err(Error::protocol()),
-        }
+        let request = request::ReplayCall { shard, revision, component };
+        let ran = self.client.send(shard, request).await.map_err(|error| error.about(shard))?;
+        Ok((ran.was.into(), ran.now.into()))
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use aspen_core::function::{CallNote, FunctionStatistics};
 use aspen_core::ids::{ComponentHash, LogIndex, RequestId, ShardId};
-use aspen_protocol::{Request, Response};
+use aspen_protocol::request;
 use tokio::time::timeout;
 
 use crate::error::Error;
@@ -26,11 +26,9 @@ const FAULT_LOG_TIMEOUT: Duration = Duration::from_secs(2);
 impl Functions<'_> {
     /// Returns the log lines of a faulted call, or none if they are unavailable.
     pub(crate) async fn fault_log(self, shard: ShardId, request: RequestId) -> Vec<String> {
-        let request = Request::Note { shard, request };
-        match timeout(FAULT_LOG_TIMEOUT, self.client.send(shard, &request)).await {
-            Ok(Ok(Response::Notes(notes))) => {
-                notes.into_iter().flat_map(|note| note.lines).collect()
-            }
+        let request = request::CallLog { shard, request };
+        match timeout(FAULT_LOG_TIMEOUT, self.client.send(shard, request)).await {
+            Ok(Ok(notes)) => notes.into_iter().flat_map(|note| note.lines).collect(),
             _ => vec![],
         }
     }
@@ -45,12 +43,10 @@ impl Functions<'_> {
         let of = component.map(to_component).transpose()?;
         let of_shard = |shard| {
             let after = position.0.get(&shard).copied().unwrap_or_default();
-            let request = Request::Notes { shard, after, of: of.clone() };
+            let request = request::CallLogs { shard, after, of: of.clone() };
             async move {
-                match self.client.send(shard, &request).await? {
-                    Response::Notes(notes) => Ok((shard, notes)),
-                    _ => Err(Error::protocol()),
-                }
+                let notes = self.client.send(shard, request).await?;
+                Ok((shard, notes))
             }
         };
         let found = self.client.read_all_shards(of_shard).await?;
@@ -68,11 +64,7 @@ impl Functions<'_> {
     /// Returns per-function metrics for all shards combined, since their leaders' processes
     /// started. If there are many functions, each shard tracks only those called first.
     pub async fn statistics(self) -> Result<Vec<FunctionStatistics>, Error> {
-        let of_shard =
-            async |shard| match self.client.send(shard, &Request::Statistics { shard }).await? {
-                Response::Statistics(statistics) => Ok(statistics),
-                _ => Err(Error::protocol()),
-            };
+        let of_shard = async |shard| self.client.send(shard, request::Statistics { shard }).await;
         let found = self.client.read_all_shards(of_shard).await?;
         let mut all: BTreeMap<(ComponentHash, String), FunctionStatistics> = BTreeMap::new();
         for one in found.into_iter().flatten() {

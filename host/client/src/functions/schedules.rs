@@ -8,7 +8,7 @@ use aspen_core::function::Call;
 use aspen_core::ids::{Name, Timestamp};
 use aspen_core::state::{FirstRun, NewSchedule, Schedule};
 use aspen_core::val::Val;
-use aspen_protocol::{Request, Response};
+use aspen_protocol::request;
 
 use crate::arguments::{to_key, to_name};
 use crate::error::Error;
@@ -101,11 +101,7 @@ impl Functions<'_> {
 
     /// Returns all schedules, sorted by name. Linearizable per shard.
     pub async fn schedules(self) -> Result<Vec<(Name, Schedule)>, Error> {
-        let of_shard =
-            async |shard| match self.client.send(shard, &Request::Schedules { shard }).await? {
-                Response::Schedules(schedules) => Ok(schedules),
-                _ => Err(Error::protocol()),
-            };
+        let of_shard = async |shard| self.client.send(shard, request::Schedules { shard }).await;
         let found = self.client.read_all_shards(of_shard).await?;
         let mut all: Vec<(Name, Schedule)> = found.into_iter().flatten().collect();
         all.sort_by(|(one, _), (other, _)| one.cmp(other));

@@ -69,8 +69,8 @@ impl Link {
         Box::pin(self.poll_for_successor(shard, leader, started)).await;
     }
 
-    /// Like [`Self::leader_changed`], without the initial delay. `heard` is when the leader was last
-    /// known to be alive.
+    /// Like [`Self::leader_changed`], without the initial delay. `heard` is when the leader was
+    /// last known to be alive.
     async fn poll_for_successor(&self, shard: ShardId, leader: &PeerAddr, mut heard: Instant) {
         let packets = || self.transport.packets_from(leader, Purpose::Client);
         let (mut before, mut backoff) = (packets(), Backoff::new(POLL_INTERVAL, POLL_INTERVAL_MAX));

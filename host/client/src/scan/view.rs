@@ -10,7 +10,7 @@ use aspen_core::ids::{ShardId, ViewId};
 use aspen_core::key::KeyRange;
 use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
-use aspen_protocol::{ErrorReply, Request, Response, ScanRequest, ViewInfo};
+use aspen_protocol::{ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
 use futures::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -45,7 +45,7 @@ impl OpenView {
         shards: &[ShardId],
     ) -> Result<OpenView, Error> {
         let shard = if let [only] = shards { *only } else { ShardId::new(0) };
-        let request = Request::OpenView { shard, range: range.clone() };
+        let request = request::OpenView { shard, range: range.clone() };
         Self::new(client, shards, send(client, shard, request).await?)
     }
 
@@ -80,8 +80,8 @@ impl OpenView {
             let _: Result<(), _> = over.await;
             for Holder { view, node } in views {
                 // A node that misses this closes the view after an idle timeout.
-                let _: Result<Response, _> =
-                    client.link().send_to_node(&node, &Request::CloseView { view }).await;
+                let _: Result<(), _> =
+                    client.link().send_to_node(&node, request::CloseView { view }).await;
             }
         });
         let opened = OpenView { holders, in_use, closed };
@@ -108,12 +108,10 @@ impl OpenView {
 async fn send(
     client: &Client,
     shard: ShardId,
-    request: Request,
+    request: impl TypedRequest<Reply = ViewInfo>,
 ) -> Result<BTreeMap<ShardId, Holder>, Error> {
-    let opened = client.send(shard, &request).await.map_err(|error| error.about(shard))?;
-    let Response::View(ViewInfo { view, parts }) = opened else {
-        return Err(Error::protocol());
-    };
+    let opened = client.send(shard, request).await.map_err(|error| error.about(shard))?;
+    let ViewInfo { view, parts } = opened;
     let part = |(shard, address): (ShardId, String)| {
         let node = address.parse().ok()?;
         Some((shard, Holder { view, node }))
@@ -129,19 +127,18 @@ impl Holder {
         range: &KeyRange,
         at: At,
     ) -> Result<Holder, Error> {
-        let request = Request::OpenHistorical { shard, range: range.clone(), at };
+        let request = request::OpenHistorical { shard, range: range.clone(), at };
         send(client, shard, request).await?.remove(&shard).ok_or_else(Error::protocol)
     }
 
     /// Reads one page of the view.
     pub async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
         let shard = scan.shard;
-        let request = Request::Scan(ScanRequest { view: Some(self.view), ..scan });
+        let request = ScanRequest { view: Some(self.view), ..scan };
         let (mut has_failed, started) = (false, Instant::now());
         loop {
-            let error = match client.link().send_to_node(&self.node, &request).await {
-                Ok(Response::Page(page)) => return Ok(page),
-                Ok(_) => return Err(Error::protocol()),
+            let error = match client.link().send_to_node(&self.node, request.clone()).await {
+                Ok(page) => return page.map_err(|_| Error::protocol()),
                 Err(error) => error,
             };
             let pause = match error.reply() {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_protocol::{ChangesFrom, ChangesRequest, Request, Response};
+use aspen_protocol::{ChangesFrom, ChangesRequest, request};
 use futures::future::try_join_all;
 use futures::stream::{Stream, unfold};
 
@@ -138,10 +138,8 @@ impl OrderedWatch {
         time: Timestamp,
     ) -> Result<(Revision, Vec<ChangeSet>), Error> {
         let range = self.range.clone();
-        let passed = Request::Passed { shard, range: range.clone(), time };
-        let Response::Passed { revision } = self.client.send(shard, &passed).await? else {
-            return Err(Error::protocol());
-        };
+        let passed = request::Watermark { shard, range: range.clone(), time };
+        let revision = self.client.send(shard, passed).await?;
         let mut all = vec![];
         loop {
             let request: ChangesRequest = request(shard, range.clone(), &self.options, 1);

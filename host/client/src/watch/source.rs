@@ -12,7 +12,7 @@ use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
-use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, Request, Response};
+use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency};
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 
@@ -159,17 +159,13 @@ impl Client {
     pub(crate) async fn read_changes(&self, request: ChangesRequest) -> Result<ChangesPage, Error> {
         let (shard, consistency) = (request.shard, request.consistency);
         let wait = Duration::from_millis(request.wait_ms.into());
-        let request = Request::Changes(request);
+
         let response = match consistency {
-            Consistency::Linearizable => self.send(shard, &request).await,
+            Consistency::Linearizable => self.send(shard, request).await,
             Consistency::Stale { .. } => {
-                self.link().send_to_replica_within(shard, wait, &request).await
+                self.link().send_to_replica_within(shard, wait, request).await
             }
         };
-        match response {
-            Ok(Response::Changes(page)) => Ok(page),
-            Ok(_) => Err(Error::protocol()),
-            Err(error) => Err(error.about(shard)),
-        }
+        response.map_err(|error| error.about(shard))
     }
 }

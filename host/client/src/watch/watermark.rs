@@ -7,7 +7,7 @@
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_protocol::{Request, Response};
+use aspen_protocol::request;
 use futures::future::try_join_all;
 
 use crate::client::Client;
@@ -27,18 +27,13 @@ impl Client {
     pub async fn watermark(&self, range: impl Into<KeyRange>) -> Result<Watermark, Error> {
         let range = range.into();
         let shards = self.shards_of(&range);
-        let time = async |shard| match self.send(shard, &Request::Time { shard }).await? {
-            Response::Time(time) => Ok(time),
-            _ => Err(Error::protocol()),
-        };
+        let time = async |shard| self.send(shard, request::Time { shard }).await;
         let times = try_join_all(shards.iter().copied().map(time)).await?;
         let time = times.into_iter().max().unwrap_or_default();
         let pass = async |shard| {
-            let passed = Request::Passed { shard, range: range.clone(), time };
-            match self.send(shard, &passed).await? {
-                Response::Passed { revision } => Ok((shard, revision)),
-                _ => Err(Error::protocol()),
-            }
+            let passed = request::Watermark { shard, range: range.clone(), time };
+            let revision = self.send(shard, passed).await?;
+            Ok::<_, Error>((shard, revision))
         };
         let revisions = try_join_all(shards.into_iter().map(pass)).await?;
         Ok(Watermark { time, revisions })

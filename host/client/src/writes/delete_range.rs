@@ -14,7 +14,7 @@ use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Item;
-use aspen_protocol::{Consistency, Request, Response, ScanRequest};
+use aspen_protocol::{Consistency, ScanRequest};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
@@ -77,10 +77,8 @@ impl Client {
     ) -> Result<u64, Error> {
         let (mut rest, mut all, mut resume_at) = (range.clone(), 0, Instant::now());
         loop {
-            let Response::Page(page) = self.send(shard, &first_keys(shard, rest.clone())).await?
-            else {
-                return Err(Error::protocol());
-            };
+            let page = self.send(shard, first_keys(shard, rest.clone())).await?;
+            let page = page.map_err(|_| Error::protocol())?;
             for items in steps(&page.items) {
                 if all > 0 {
                     sleep_until(reserve_slot(next_step).max(resume_at)).await;
@@ -123,19 +121,9 @@ fn reserve_slot(next_step: &Mutex<Instant>) -> Instant {
 }
 
 /// Returns the request for the records of the next steps.
-fn first_keys(shard: ShardId, range: KeyRange) -> Request {
+fn first_keys(shard: ShardId, range: KeyRange) -> ScanRequest {
     let (reads, consistency, view) = (vec![], Consistency::Linearizable, None);
     let (limit, bytes) = (PAGE_KEYS, u32::MAX);
     let (reverse, keys_only) = (false, false);
-    Request::Scan(ScanRequest {
-        shard,
-        range,
-        reverse,
-        keys_only,
-        limit,
-        bytes,
-        reads,
-        consistency,
-        view,
-    })
+    ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view }
 }

@@ -49,7 +49,7 @@ fn naming(text: &str) -> Vec<Response> {
         Response::Error(ErrorReply::ValueNotKept { key: key(text) }),
         Response::Statistics(functions.clone()),
         Response::Metrics(Box::new(NodeMetrics { functions, ..NodeMetrics::default() })),
-        Response::Notes(vec![CallNote { ended, lines: vec![], ..note(1, "shop") }]),
+        Response::CallLogs(vec![CallNote { ended, lines: vec![], ..note(1, "shop") }]),
     ]);
     all
 }
@@ -96,7 +96,7 @@ fn response_contains_only_what_the_client_may_see() {
     let see = |response| redacted(&["dry-run:shop", "deploy:till", "read:a*"], response);
     let notes = vec![note(1, "other"), note(2, "other"), note(2, "till")];
     let kept = vec![CallNote { lines: vec![], ..note(1, "other") }, note(2, "till")];
-    assert_eq!(see(Response::Notes(notes)), Response::Notes(kept));
+    assert_eq!(see(Response::CallLogs(notes)), Response::CallLogs(kept));
 
     let lease = |keys: &[&str]| {
         let keys = keys.iter().map(|text| key(text)).collect();

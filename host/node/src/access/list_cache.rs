@@ -1,6 +1,6 @@
 //! This node's copy of the access list.
 //!
-//! The list is stored in the system group ([`crate::system`]). Guarantees that the node reports a
+//! The list is stored in the system group ([`system`]). Guarantees that the node reports a
 //! list as enforced only after all requests that started with different permissions have finished.
 
 use std::path::PathBuf;

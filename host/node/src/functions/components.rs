@@ -11,7 +11,7 @@ use aspen_core::function::{CallNote, FunctionStatistics, Manifest};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, NodeId, ShardId};
 use aspen_core::limits::UPLOAD_PART_BYTES_MAX;
 use aspen_core::view::{Alias, AliasTarget, HostError};
-use aspen_protocol::request::{Component, Describe, Note, Notes, SwitchProfile};
+use aspen_protocol::request::{CallLog, CallLogs, Component, Describe, SwitchProfile};
 use aspen_protocol::{ComponentInfo, ComponentPart, Consistency, ErrorReply};
 use futures::future::join_all;
 
@@ -134,14 +134,14 @@ pub async fn switch_profile(
 }
 
 /// Returns the retained call logs of a shard.
-pub async fn call_logs(node: &LocalNode, request: Notes) -> Result<Vec<CallNote>, ErrorReply> {
+pub async fn call_logs(node: &LocalNode, request: CallLogs) -> Result<Vec<CallNote>, ErrorReply> {
     Ok(synced_leader(node, request.shard).await?.reader.notes(request.after, request.of.as_ref()))
 }
 
 /// Returns the log of one call, if it is retained.
 pub async fn call_log(
     node: &LocalNode,
-    Note { shard, request }: Note,
+    CallLog { shard, request }: CallLog,
 ) -> Result<Vec<CallNote>, ErrorReply> {
     Ok(synced_leader(node, shard).await?.reader.note_of(&request).into_iter().collect())
 }

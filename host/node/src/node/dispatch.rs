@@ -61,7 +61,7 @@ pub async fn dispatch(
             reads::close_view(node, attempts, it.view);
             reply(())
         }
-        Passed(it, reply) => reply(reads::watermark(node, it).await?),
+        Watermark(it, reply) => reply(reads::watermark(node, it).await?),
         Time(it, reply) => reply(synced_leader(node, it.shard).await?.now()),
         Changes(it, reply) => reply(Box::pin(reads::changes(node, watch_lag, it)).await?),
         ChangeLog(it, reply) => reply(reads::change_log(node, it.shard).await?),
@@ -79,8 +79,8 @@ pub async fn dispatch(
         Component(it, reply) => reply(Box::pin(functions::component_part(node, it)).await?),
         Describe(it, reply) => reply(Box::pin(functions::describe(node, it)).await?),
         History(it, reply) => reply(Box::pin(functions::history(node, it.name)).await?),
-        Notes(it, reply) => reply(functions::call_logs(node, it).await?),
-        Note(it, reply) => reply(functions::call_log(node, it).await?),
+        CallLogs(it, reply) => reply(functions::call_logs(node, it).await?),
+        CallLog(it, reply) => reply(functions::call_log(node, it).await?),
         Statistics(it, reply) => reply(functions::statistics(node, it.shard).await?),
         Schedules(it, reply) => reply(functions::schedules(node, it.shard).await?),
         SwitchProfile(it, reply) => reply(functions::switch_profile(node, it).await?),

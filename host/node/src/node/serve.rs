@@ -100,7 +100,7 @@ async fn measured(
     let span = span_of(from, kind, shard, &request);
     let result = authorized(features, origin, time, request, facts).instrument(span.clone()).await;
     let took = begun.elapsed();
-    span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "answered"));
+    span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "completed"));
     features.recorder.record(kind, end_of(&result), took);
     if let Some(function) = function
         && kind != RequestKind::Watch
@@ -243,10 +243,10 @@ async fn follow(node: &LocalNode, sender: &Sender<'_>, request: &Request, time: 
 
 /// Returns true if a request may append entries to its target shard.
 fn appends_entries(request: &Request) -> bool {
-    use Request::{CrossShard, CrossShardCall, OpenHistorical, Passed, QueryHistorical, Write};
+    use Request::{CrossShard, CrossShardCall, OpenHistorical, QueryHistorical, Watermark, Write};
     let writes = matches!(request, Write { .. } | CrossShard { .. } | CrossShardCall { .. });
     // A historical read may need an entry to advance the shard past its timestamp.
-    writes || matches!(request, OpenHistorical { .. } | QueryHistorical { .. } | Passed { .. })
+    writes || matches!(request, OpenHistorical { .. } | QueryHistorical { .. } | Watermark { .. })
 }
 
 /// Returns the shard whose apply worker a request is about to need. Returns `None` for function

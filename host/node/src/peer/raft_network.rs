@@ -158,7 +158,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
             self.replica.send::<()>(Purpose::Raft, message, APPEND_WAIT).await?;
         }
         if whole > 0 {
-            tracing::trace!(target: "aspen::timeline", "a follower has answered");
+            tracing::trace!(target: "aspen::timeline", "follower responded");
         }
         Ok(match response {
             AppendEntriesResponse::Success if partial => {

@@ -1,6 +1,6 @@
 //! Maintains this node's copy of the placement map and commits updates to the map.
 //!
-//! The map is stored in the system group ([`crate::system`]). Guarantees that the copy's epoch
+//! The map is stored in the system group ([`system`]). Guarantees that the copy's epoch
 //! never decreases and that an acknowledged change is committed. Out of scope: placement rules
 //! (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
 

@@ -16,7 +16,7 @@ use aspen_core::ids::{Caller, Revision, ShardId, Timestamp, ViewId};
 use aspen_core::key::KeyRange;
 use aspen_core::view::At;
 use aspen_net::PoolSlot;
-use aspen_protocol::request::{OpenHistorical, Passed};
+use aspen_protocol::request::{OpenHistorical, Watermark};
 use aspen_protocol::{Consistency, ErrorReply, ViewInfo};
 use aspen_store::{HistoryRefusal, PinnedView, Runtime, UNDO_BYTES_MAX};
 use openraft::async_runtime::AsyncRuntime;
@@ -47,7 +47,7 @@ pub async fn open_historical(
 /// Waits until all changes to `range` up to `time` are applied, and returns the revision.
 pub async fn watermark(
     node: &LocalNode,
-    Passed { shard, range, time }: Passed,
+    Watermark { shard, range, time }: Watermark,
 ) -> Result<Revision, ErrorReply> {
     let replica = local_leader(node, shard)?;
     wait_until_applied(node, &replica, &range, time).await?;

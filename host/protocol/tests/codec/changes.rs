@@ -43,7 +43,7 @@ fn changes_are_pinned() {
     check(Request::OpenHistorical { shard, range, at }, "011902016101016200ac02");
     check(At::Time(Timestamp::new(300)), "0101ac02");
     let range = KeyRange { start: "a".into(), end: None };
-    check(Request::Passed { shard, range, time: Timestamp::new(300) }, "011b02016100ac02");
+    check(Request::Watermark { shard, range, time: Timestamp::new(300) }, "011b02016100ac02");
     check(Request::Leases { shard, after: LeaseId::new(300) }, "011c02ac02");
     let component = ComponentHash::new([7; 32]);
     let part = Request::Component { component, offset: 300 };
@@ -72,7 +72,7 @@ fn calls_in_the_past_are_pinned() {
     let reply = |outcome| QueryReply { outcome, dry_run: None };
     let replayed = ReplayedCall { was: reply(Outcome::Ticked), now: reply(Outcome::Retained) };
     check(Response::ReplayedCall(Box::new(replayed)), "011a10001200");
-    check(Response::Passed { revision }, "0117ac02");
+    check(Response::Watermark { revision }, "0117ac02");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests of the admission control rules, using simulated time.
 //!
-//! Each test checks one claim about when calls may run. Out of scope: waiting (`control.rs`).
+//! Each test checks one claim about when calls may run. Out of scope: waiting (`admission.rs`).
 
 use super::*;
 use crate::limits::{FUNCTIONS_KNOWN_MAX, HEAVY_PAUSE_FACTOR, HEAVY_PAUSE_MAX, IDLE_CONCURRENCY};
