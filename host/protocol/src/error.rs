@@ -93,7 +93,7 @@ impl fmt::Display for ErrorReply {
             Self::NotHere { epoch, .. } => {
                 write!(f, "this node has no replica of the shard (placement epoch {epoch})")
             }
-            Self::ViewLost => write!(f, "the read view has expired"),
+            Self::ViewLost => write!(f, "the read view has expired; start the scan again"),
             Self::Compacted { horizon: Some(horizon) } => {
                 write!(f, "changes up to {horizon} are no longer retained")
             }
