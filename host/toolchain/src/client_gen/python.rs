@@ -129,7 +129,7 @@ impl Writer<'_> {
         let prefix = if is_async { "Async" } else { "" };
         self.lines(0, &["", ""]);
         self.line(0, &format!("class {prefix}{client}(aspen.{prefix}Component):"));
-        self.docs(4, docs.as_deref().unwrap_or("The functions of the component."));
+        self.docs(4, docs.as_deref().unwrap_or("The component's functions."));
         self.line(0, "");
         let init = format!(
             "def __init__(self, client: aspen.{prefix}Client, name: str = \"{component}\") -> None:"
