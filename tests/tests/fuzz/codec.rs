@@ -271,12 +271,7 @@ fn requests() -> Vec<Request> {
         }),
         Request::OpenView { shard: SHARD, range: KeyRange::prefix("k") },
         Request::CloseView { view: ViewId::new(300) },
-        Request::Query(Query {
-            shard: SHARD,
-            call,
-            consistency: Consistency::Stale { max_age_ms: 300 },
-            dry_run: true,
-        }),
+        Request::Query(Query { shard: SHARD, call, consistency, dry_run: true }),
     ]);
     requests
 }

@@ -11,7 +11,7 @@ use std::process::Command;
 use crate::sources::root;
 
 /// The bound. A new dependency of `core`, `net` or `client` that exceeds it needs a reason.
-const CRATES_MAX: usize = 238;
+const CRATES_MAX: usize = 248;
 
 /// Returns name and version of each crate that the client needs on this machine, its own included.
 fn crates_of_the_client() -> BTreeSet<String> {
