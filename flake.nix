@@ -28,7 +28,7 @@
             inherit system;
             overlays = [ rust-overlay.overlays.default ];
           };
-          # The toolchain from rust-toolchain.toml, plus the WebAssembly target for functions.
+          # The host toolchain of rust-toolchain.toml, and the target that functions are built for.
           rust = (pkgs.rust-bin.fromRustupToolchainFile ./rust-toolchain.toml).override {
             targets = [ "wasm32-unknown-unknown" ];
           };

@@ -1,4 +1,4 @@
-// The subset of <stdlib.h> implemented by ../freestanding.c.
+// The part of C's <stdlib.h> that ../freestanding.c has.
 #ifndef BANK_STDLIB_H
 #define BANK_STDLIB_H
 

@@ -3,11 +3,11 @@
 pub(crate) mod calls;
 
 mod aliases;
-mod logs;
+mod notes;
 mod schedules;
 mod upload;
 
 pub use calls::{CallReply, DryRunReply, QueryReply};
-pub use logs::LogPosition;
+pub use notes::LogPosition;
 pub use schedules::ScheduledCall;
 pub use upload::UploadProgress;

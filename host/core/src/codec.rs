@@ -16,8 +16,7 @@ use snafu::{OptionExt, ResultExt, Snafu, ensure};
 const FORMAT: u8 = 1;
 
 /// The remedy for stored data in a format that this binary cannot read.
-pub const FORMAT_REMEDY: &str =
-    "use the binary that wrote it; see CHANGELOG.md for the upgrade path";
+pub const FORMAT_REMEDY: &str = "use the binary that wrote it; CHANGELOG.md names the upgrade path";
 
 /// A decoding error.
 #[derive(Debug, Snafu)]
@@ -26,7 +25,7 @@ pub enum CodecError {
     #[snafu(display("message is empty"))]
     Empty,
     /// Written by a newer binary, or not by Aspen.
-    #[snafu(display("message has format {format}, but this binary supports format {FORMAT}"))]
+    #[snafu(display("message has format {format}, this binary reads {FORMAT}"))]
     Format {
         /// The first byte.
         format: u8,
@@ -35,7 +34,7 @@ pub enum CodecError {
     #[snafu(display("message is malformed"))]
     Malformed { source: postcard::Error },
     /// There are trailing bytes after the message.
-    #[snafu(display("message has {bytes} trailing bytes"))]
+    #[snafu(display("{bytes} bytes follow the message"))]
     Trailing {
         /// The number of bytes that follow.
         bytes: usize,

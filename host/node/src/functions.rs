@@ -1,25 +1,18 @@
-//! Functions: uploads, admission control, queries, cross-shard calls and schedules.
+//! Uploaded components, and functions that run in the background.
 //!
-//! [`FunctionRunner`] runs functions outside apply. Out of scope: single-shard calls, which are
-//! proposed like any other write (`writes.rs`), and the engine (`aspen-functions`).
+//! `check.rs` validates and compiles a component locally, `compile_ahead.rs` compiles it on every
+//! replica before the entry is proposed, `components.rs` serves component metadata, `profile.rs`
+//! switches a shard's profile, and `background.rs` runs functions outside apply. Out of scope:
+//! admission control (`admission`), queries (`requests/query.rs`) and cross-shard calls
+//! (`cross_shard`).
 
-mod admission;
+mod background;
+mod check;
 mod compile_ahead;
 mod components;
-mod cross_shard_call;
-mod query;
-mod read_ahead;
-mod replay_call;
-mod runner;
-mod schedules;
+mod profile;
 
-pub use admission::{AdmissionControl, Executor, Pass};
+pub use background::run_in_background;
 pub use compile_ahead::{check_staged, compile, compile_everywhere};
-pub use components::{
-    aliases, call_log, call_logs, component_part, describe, history, statistics, switch_profile,
-};
-pub use cross_shard_call::call_cross_shard;
-pub use query::{query, query_historical};
-pub use replay_call::replay_call;
-pub use runner::FunctionRunner;
-pub use schedules::{schedules, tick};
+pub use components::answer;
+pub use profile::switch_profile;

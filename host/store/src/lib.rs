@@ -20,8 +20,7 @@
 //! - `runtime`: openraft's runtime, workers and their threads; the simulation's clock
 //! - `types`: the openraft type configuration
 //! - `error`: storage errors and their remedies
-//! - `throttle`: the rate limiter for background I/O
-//! - `files`: durable file operations
+//! - `files`: durable file operations and I/O throttling
 //! - `log`: the Raft log in redb, with its journal and single writer
 //! - `memtable`: sorted writes in memory
 //! - `state`: a shard's SQLite state file
@@ -46,8 +45,6 @@ mod runtime;
 mod types;
 
 mod error;
-
-mod throttle;
 
 mod files;
 
@@ -90,7 +87,6 @@ pub use replica::CallObserver;
 pub use runtime::sim_cost;
 pub use runtime::{Pool, Runtime, Worker};
 pub use snapshot::{Snapshot, SnapshotFile, SnapshotInbox, SnapshotReceiver};
-pub use throttle::IoThrottle;
 pub use types::{
     EncodedOutcomes, LogId, Proposal, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

@@ -8,6 +8,7 @@
 mod confirmation;
 mod due;
 mod file;
+mod held_view;
 mod inbox;
 mod manifest;
 mod receiver;

@@ -136,7 +136,7 @@ impl<'a> Evidence<'a> {
                 Kind::NonMonotonicVersions,
                 sighting,
                 &[reader],
-                "impossible record",
+                "such a record cannot be",
             );
         }
         let mut claim = Claim { key, revision, writer: None, seen: Some((reader, record)) };
@@ -159,7 +159,7 @@ impl<'a> Evidence<'a> {
                 Kind::FutureRead,
                 sighting,
                 &[reader],
-                "read precedes its own write",
+                "it wrote that only afterwards",
             );
             return;
         }

@@ -6,6 +6,7 @@
 #![cfg(not(madsim))]
 
 mod access;
+mod cross_shard;
 mod admission_control;
 mod changes;
 mod clients;
@@ -16,18 +17,17 @@ mod key_value_store;
 mod logs;
 mod members;
 mod names;
-mod outcomes;
 mod paths;
+mod placement;
 mod query;
 mod ranges;
 mod replay;
 mod space;
 mod scan;
 mod schedules;
-mod sharding;
+mod shards;
 mod stops;
 mod storage;
-mod streams;
 mod tenants;
 mod time;
 mod transactions;

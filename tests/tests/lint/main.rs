@@ -15,7 +15,7 @@ mod edges;
 mod headers;
 mod lengths;
 mod links;
-mod sdk_reference;
+mod pictures;
 mod weight;
 mod vocabulary;
 mod words;

@@ -5,16 +5,17 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, ErrorKind, NodeId, Options};
+use aspen_client::{Client, NodeId, Options, RequestError};
+use aspen_core::protocol::ErrorReply;
 use aspen_net::Ticket;
 use tokio_real::time::sleep;
 
 use crate::commands::serving::refused;
 use crate::failure::Failure;
-use aspen_server::server::{Server, ServerError};
+use crate::server::{Server, ServerError};
 
 /// How often the new node checks whether the cluster can reach it.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Fails before joining if the ticket's cluster has no such node.
 pub async fn must_be_member(
@@ -24,30 +25,31 @@ pub async fn must_be_member(
 ) -> Result<(), Failure> {
     let client = Client::connect_with(ticket, options).await;
     let client = client.map_err(|error| refused(ServerError::from(error)))?;
-    let info = client.admin().cluster().await;
+    let info = client.cluster().await;
     client.close().await;
     let placement = info?.placement;
-    if placement.nodes.contains_key(&node) {
-        Ok(())
-    } else {
-        Err(Failure::NotFound { message: format!("the cluster has no node {node} to replace") })
+    match placement.nodes.contains_key(&node) {
+        true => Ok(()),
+        false => {
+            Err(Failure::NotFound { message: format!("the cluster has no node {node} to replace") })
+        }
     }
 }
 
 /// Removes the node `replaced`, which `server` is replacing. Never returns.
-pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Option<&Ticket>) {
+pub async fn take_place(server: &Server, replaced: Option<NodeId>, ticket: Option<&Ticket>) {
     let own = server.node().id();
     if let (Some(node), Some(ticket)) = (replaced.filter(|node| *node != own), ticket) {
         // Replicas are only placed on nodes that the leader can reach.
         while !server.node().is_led() {
-            sleep(POLL_INTERVAL).await;
+            sleep(LOOK_EVERY).await;
         }
         match remove(node, ticket).await {
-            Ok(true) => eprintln!("node {node} is no longer a member; node {own} has replaced it"),
+            Ok(true) => eprintln!("node {node} is no longer a member; node {own} has its place"),
             Ok(false) => {}
             Err(error) => eprintln!(
-                "aspen: node {node} is still a member: {error}; retry with `aspen cluster \
-                 remove-node {}`",
+                "aspen: node {node} is still a member: {error}; `aspen cluster remove-node {}` \
+                 tries again",
                 node.get()
             ),
         }
@@ -58,18 +60,14 @@ pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Opt
 /// Returns false if the node was removed before.
 async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::error::Error>> {
     let client = Client::connect_with(ticket, Options::default()).await?;
-    let is_member = client.admin().cluster().await?.placement.nodes.contains_key(&node);
+    let is_member = client.cluster().await?.placement.nodes.contains_key(&node);
     if is_member {
-        match client.admin().remove_node(node).await {
+        match client.remove_node(node).await {
             // An earlier run has already removed it.
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => {}
             removed => removed?,
         }
-        match client
-            .admin()
-            .wait_for_placement(|info| !info.placement.nodes.contains_key(&node))
-            .await
-        {
+        match client.settle(|info| !info.placement.nodes.contains_key(&node)).await {
             // The ticket was that of the replaced node.
             Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
             settled => drop(settled?),

@@ -1,5 +1,5 @@
-//! `aspen backup restore` and `aspen cluster unpause`: create a cluster from a backup, and resume
-//! its schedules and consumers.
+//! `aspen restore` and `aspen unpause`: create a cluster from a backup, and resume its schedules
+//! and consumers.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
@@ -12,32 +12,31 @@ use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
 
+use crate::backup::{Files, Restorable};
 use crate::commands::backup::{BACKUP_HELP, refused, secret_keys};
 use crate::commands::backup_bar::Bar;
-use crate::commands::import::wait_for_disk_failure;
+use crate::commands::import::disk_fails;
 use crate::commands::serving::{self, compile_apart, keep_files_private};
 use crate::commands::values::past;
 use crate::failure::Failure;
+use crate::join::init_filled;
 use crate::print::{bytes_json, emit};
-use aspen_backup::{Files, Restorable};
-use aspen_server::join::init_filled;
 
 const UNPAUSE_HELP: &str = "\
-A restored cluster has an empty change log, so a consumer that was lagging at backup time has
-missed changes. This command lists the affected keys and leaves such consumers paused.
-Deleted keys cannot be listed.
+A backup has no change log. So a consumer that was behind at the moment of the backup never \
+    receives the changes up to that
+moment. The command prints the keys that these changes wrote, and leaves such a consumer paused. \
+    Removed keys leave no trace.
 
 Examples:
-  # Resume all schedules, and the consumers that missed no changes
-  aspen cluster unpause
-  # Resume everything and save the missed keys for manual processing
-  aspen cluster unpause --skip --json > missed";
+  aspen unpause                            schedules, and consumers that missed no changes
+  aspen unpause --skip --json > missed     all consumers; deal with the printed keys yourself";
 
-/// `aspen backup restore`
+/// `aspen restore`
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Restore {
-    /// The backup directory.
+    /// The directory of the backup.
     pub directory: PathBuf,
     /// The directory of the new cluster's first node. Others join it with `aspen node --join`.
     #[arg(long)]
@@ -46,7 +45,7 @@ pub struct Restore {
     /// [default: the latest]
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub to: Option<u64>,
-    /// Secret key file for an encrypted backup.
+    /// The file with the secret key of an encrypted backup.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// Number of shards in the new cluster (1 to 256). Changing it gives all keys new revisions
@@ -56,8 +55,8 @@ pub struct Restore {
     /// Replicas per shard (1, 3 or 5), limited by the node count.
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
-    /// Pause schedules until `aspen cluster unpause`; use this when testing a backup. Consumers are
-    /// always paused, as are schedules in a cluster with an access list.
+    /// Pause schedules until `aspen unpause`; use this when testing a backup. Consumers are always
+    /// paused, as are schedules in a cluster with an access list.
     #[arg(long)]
     pub paused: bool,
     /// Print time, keys and bytes as JSON.
@@ -65,7 +64,7 @@ pub struct Restore {
     pub json: bool,
 }
 
-/// `aspen cluster unpause`
+/// `aspen unpause`
 #[derive(Debug, Args)]
 #[command(after_help = UNPAUSE_HELP)]
 pub struct Unpause {
@@ -93,7 +92,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         (restore_point.differences().to_vec(), restore_point.policy().clone());
     if restore_point.components() > 0 && !json {
         eprintln!(
-            "compiling {} components; large ones can take a minute each",
+            "components to compile: {}; a large one takes a minute",
             restore_point.components()
         );
     }
@@ -102,10 +101,8 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let fill = async |node: &ShardedRaftNode| {
         tokio_real::select! {
             biased;
-            failure = wait_for_disk_failure(node) => Err(failure),
-            hash = restore_point.restore(node, paused, |size| bar.add(size)) => {
-                hash.map_err(refused)
-            }
+            failure = disk_fails(node) => Err(failure),
+            hash = restore_point.restore(node, paused, |size| bar.add(size)) => hash.map_err(refused),
         }
     };
     let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill)
@@ -114,15 +111,14 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)], &differences)?;
     if shards.is_some_and(|shards| shards != before) {
         eprintln!(
-            "the backup has {before} shards; resharding changed the revisions, lease IDs and \
-             records hash"
+            "the backup has {before} shards: revisions, ids of leases and the records hash are new"
         );
     }
     if !json {
         eprintln!("start the cluster: aspen node --data {}", data.display());
         print_credentials(&policy);
         eprintln!(
-            "{}consumers are paused until you run `aspen cluster unpause`",
+            "{}consumers wait for `aspen unpause`",
             if paused { "schedules and " } else { "" }
         );
     }
@@ -132,12 +128,11 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
 /// Prints the commands that issue new credentials, with the limits that the principals had.
 fn print_credentials(policy: &Policy) {
     if policy.principals.is_empty() {
-        return eprintln!("access control is disabled: the new ticket has full access");
+        return eprintln!("its ticket may do everything");
     }
     eprintln!(
-        "the access policy was restored; the new ticket belongs to the administrator `founder`, \
-         and other principals need new credentials; review `aspen function schedules` before you \
-         resume them"
+        "the access policy is restored, and the new ticket is its administrator, founder; other \
+         principals need new credentials; review `aspen schedules` before you resume them"
     );
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for (name, PrincipalPolicy { roles, until, budget }) in &policy.principals {
@@ -148,7 +143,7 @@ fn print_credentials(policy: &Policy) {
             let mut options: Vec<_> = roles.iter().map(|role| format!("--role {role}")).collect();
             options.extend(budget.map(|units| format!("--budget {units}")));
             options.extend(left.map(|seconds| format!("--expires {seconds}s")));
-            eprintln!("  aspen auth add {name} {}", options.join(" "));
+            eprintln!("  aspen access add {name} {}", options.join(" "));
         }
     }
 }
@@ -162,9 +157,9 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
             &json!({ kind: name, "paused": false }),
         )
     };
-    let schedules = client.functions().unpause_schedules().await?;
+    let schedules = client.unpause_schedules().await?;
     schedules.iter().try_for_each(|name| continues("schedule", name.as_str()))?;
-    let (consumers, mut left) = (client.admin().paused_consumers().await?, vec![]);
+    let (consumers, mut left) = (client.paused_consumers().await?, vec![]);
     if schedules.is_empty() && consumers.is_empty() {
         eprintln!("aspen: nothing is paused");
     }
@@ -182,7 +177,7 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
         );
     }
     let message = format!(
-        "still paused: {}; process the missed keys, then run `aspen cluster unpause --skip`",
+        "still paused: {}; deal with the missed keys, then run `aspen unpause --skip`",
         left.join(", ")
     );
     if left.is_empty() { Ok(()) } else { Err(Failure::Refused { message }) }
@@ -199,8 +194,7 @@ async fn print_missed(
         if printed.is_ok() {
             let json = json!({ "consumer": name, "missed": bytes_json(key.as_bytes()) });
             printed =
-                emit(as_json, &format!("consumer {name} may have missed a change to {key}"), &json)
-                    .map(|()| true);
+                emit(as_json, &format!("consumer {name} may not know {key}"), &json).map(|()| true);
         }
     });
     missed.await?;

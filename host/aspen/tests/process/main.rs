@@ -29,7 +29,6 @@ mod operate;
 mod placement;
 mod python;
 mod recovery;
-mod reference;
 mod restore;
 mod rights;
 mod server;

@@ -1,76 +1,49 @@
-//! Requests to shards: reads, and commands that are applied exactly once.
+//! Requests to one shard: queries, and commands that are applied exactly once.
 //!
 //! Guarantees that a command is retried with the same request id until its outcome is known, or
-//! that the caller gets `OutcomeUnknown`. Expired sessions are reopened.
+//! that the caller gets [`RequestError::OutcomeLost`]. Expired sessions are reopened.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
+use aspen_core::protocol::{Command, Consistency, ErrorReply, Outcome, Request, Response};
 use aspen_core::refusal::Refusal;
-use aspen_protocol::{Consistency, ErrorReply, TypedRequest, request};
-use bytes::Bytes;
-use futures::future::try_join_all;
+use snafu::{OptionExt, ensure};
 use tokio::time::timeout;
 
 use crate::client::Client;
-use crate::error::Error;
-use crate::link::reply_to;
+use crate::error::*;
 use crate::session::Session;
 
 /// How long a node may take to respond to an upload. The leader compiles for up to 20 s, then waits
 /// that long plus 3 s for the other replicas. An earlier retry would restart the work.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(45);
+const UPLOAD_TAKES: Duration = Duration::from_secs(45);
 
 /// The same for an upload of more than 2 MiB: six minutes, and as long for the other replicas.
-const LARGE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(750);
+const LARGE_UPLOAD_TAKES: Duration = Duration::from_secs(750);
 
 impl Client {
-    /// Runs `update` on every shard in order, stopping at the first error. Earlier shards remain
-    /// updated, so an error on any shard but the first is `OutcomeUnknown`.
-    pub(crate) async fn update_all_shards<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        update: impl Fn(ShardId) -> F,
-    ) -> Result<Vec<T>, Error> {
-        let mut all = vec![];
-        for shard in self.router().all() {
-            let result = update(shard).await;
-            all.push(result.map_err(|error| error.partial_if(!all.is_empty()))?);
-        }
-        Ok(all)
-    }
-
-    /// Reads from all shards concurrently. Returns the results in shard order, or the first error.
-    pub(crate) async fn read_all_shards<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        read: impl Fn(ShardId) -> F,
-    ) -> Result<Vec<T>, Error> {
-        try_join_all(self.router().all().map(read)).await
-    }
-
     /// Sends a read-only or idempotent request to a shard's leader.
-    pub(crate) async fn send<R: TypedRequest>(
+    pub(crate) async fn ask(
         &self,
         shard: ShardId,
-        request: R,
-    ) -> Result<R::Reply, Error> {
-        let request = request.into();
-        let delivery = self.link().send_to_leader(shard, || self.link().encode(&request)).await?;
-        reply_to::<R>(delivery.response)
+        request: &Request,
+    ) -> Result<Response, RequestError> {
+        Ok(self.link().ask_leader(shard, || self.link().encode(request)).await?.response)
     }
 
     /// Sends a request to a shard's leader, or to any replica if a stale response is acceptable.
-    pub(crate) async fn send_read<R: TypedRequest>(
+    pub(crate) async fn ask_for(
         &self,
         shard: ShardId,
-        request: R,
+        request: &Request,
         consistency: Consistency,
-    ) -> Result<R::Reply, Error> {
+    ) -> Result<Response, RequestError> {
         match consistency {
-            Consistency::Linearizable => self.send(shard, request).await,
-            Consistency::Stale { .. } => self.link().send_to_replica(shard, request).await,
+            Consistency::Linearizable => self.ask(shard, request).await,
+            Consistency::Stale { .. } => self.link().ask_replica(shard, request).await,
         }
     }
 
@@ -79,17 +52,17 @@ impl Client {
         &self,
         shard: ShardId,
         command: &Command,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<Outcome, RequestError> {
         let write = |request| {
             let (request, command) = (Some(request), command.clone());
-            request::Write { shard, request, command }
+            Request::Write { shard, request, command }
         };
-        let min_timeout = match command {
-            Command::Upload(_) => UPLOAD_TIMEOUT,
-            Command::FinishUpload { .. } => LARGE_UPLOAD_TIMEOUT,
+        let takes = match command {
+            Command::Upload(_) => UPLOAD_TAKES,
+            Command::FinishUpload { .. } => LARGE_UPLOAD_TAKES,
             _ => Duration::ZERO,
         };
-        Ok(self.propose_within(shard, min_timeout, write).await?.0)
+        Ok(self.propose_within(shard, takes, write).await?.0)
     }
 
     /// Like [`Self::propose`], but treats a refusal by the shard as an error.
@@ -97,82 +70,69 @@ impl Client {
         &self,
         shard: ShardId,
         command: &Command,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<Outcome, WriteError> {
         match self.propose(shard, command).await? {
-            Outcome::Refused(refusal) => Err(refusal.into()),
+            Outcome::Refused(refusal) => RefusalSnafu { refusal }.fail(),
             outcome => Ok(outcome),
         }
     }
 
     /// Like [`Self::propose`], for any kind of request.
-    pub(crate) async fn propose_as<R: TypedRequest<Reply = Bytes>>(
+    pub(crate) async fn propose_as(
         &self,
         shard: ShardId,
-        request: impl Fn(RequestId) -> R + Sync,
-    ) -> Result<Outcome, Error> {
+        request: impl Fn(RequestId) -> Request + Sync,
+    ) -> Result<Outcome, RequestError> {
         Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
     }
 
-    /// Like [`Self::propose_as`], but allows the node `min_timeout` to respond. Also returns the
-    /// request id.
-    pub(crate) async fn propose_within<R: TypedRequest<Reply = Bytes>>(
+    /// Like [`Self::propose_as`], but allows the node `takes` to respond. Also returns the request
+    /// id.
+    pub(crate) async fn propose_within(
         &self,
         shard: ShardId,
-        min_timeout: Duration,
-        request: impl Fn(RequestId) -> R + Sync,
-    ) -> Result<(Outcome, RequestId), Error> {
+        takes: Duration,
+        request: impl Fn(RequestId) -> Request + Sync,
+    ) -> Result<(Outcome, RequestId), RequestError> {
         loop {
             let session = self.session(shard).await?;
             let slot = session.slot().await;
             let id = slot.request();
-            tracing::debug!(target: "aspen::request", %id, %shard, "sending write");
-            let body = || self.link().encode(&request(id).into());
-            let delivery = self.link().send_to_leader_within(shard, min_timeout, body).await;
-            let delivery = delivery.map_err(Error::in_write)?;
-            match reply_to::<R>(delivery.response)
-                .and_then(|bytes| outcome(&bytes))
-                .map_err(Error::in_write)?
-            {
+            tracing::debug!(target: "aspen::request", %id, %shard, "sends a write");
+            let body = || self.link().encode(&request(id));
+            let delivery = self.link().ask_leader_at_length(shard, takes, body).await?;
+            match outcome(delivery.response)? {
                 Outcome::Refused(Refusal::SessionUnknown) => {
                     self.drop_session(shard, &session).await;
-                    if delivery.repeated {
-                        return Err(Error::unknown("session expired during the request"));
-                    }
+                    ensure!(!delivery.repeated, OutcomeLostSnafu);
                 }
-                Outcome::Refused(Refusal::SequenceForgotten) => {
-                    return Err(Error::unknown("request is older than the deduplication window"));
-                }
-                // The session does not record these, so an earlier attempt can still be applied.
-                Outcome::Refused(refusal) if refusal.is_transient() && delivery.repeated => {
-                    return Err(Error::unknown(refusal));
-                }
+                Outcome::Refused(Refusal::SequenceForgotten) => return OutcomeLostSnafu.fail(),
                 outcome => return Ok((outcome, slot.request())),
             }
         }
     }
 
-    async fn session(&self, shard: ShardId) -> Result<Arc<Session>, Error> {
+    async fn session(&self, shard: ShardId) -> Result<Arc<Session>, RequestError> {
         let refused = || ErrorReply::NotFound { what: format!("shard {shard}") };
         let slot = self.inner.sessions.get(&shard);
-        let slot = slot.ok_or_else(|| Error::from(refused()))?;
+        let slot = slot.ok_or_else(|| RequestError::Refused { refused: refused() })?;
         let mut slot = match slot.try_lock() {
             Ok(slot) => slot,
             // Otherwise the requests to a dead shard would time out one after the other.
             Err(_) => {
-                let waited = self.link().timeout();
-                let reason = format!("could not open a session on {shard}");
+                let (waited, last) = (self.link().limit(), format!("{shard} opens no session"));
                 let locked = Box::pin(timeout(waited, slot.lock())).await;
-                locked.map_err(|_| Error::timed_out(waited, &reason))?
+                locked.ok().context(UnreachableSnafu { waited, last })?
             }
         };
         if let Some(session) = &*slot {
             return Ok(session.clone());
         }
-        let request = request::Write { shard, request: None, command: Command::OpenSession };
+        let request = Request::Write { shard, request: None, command: Command::OpenSession };
         let Outcome::SessionOpened { session } =
-            outcome(&Box::pin(self.send(shard, request)).await?)?
+            outcome(Box::pin(self.ask(shard, &request)).await?)?
         else {
-            return Err(Error::protocol());
+            return ProtocolSnafu.fail();
         };
         Ok(slot.insert(Session::new(session)).clone())
     }
@@ -184,7 +144,8 @@ impl Client {
     }
 }
 
-/// Decodes the outcome in a reply.
-pub(crate) fn outcome(bytes: &[u8]) -> Result<Outcome, Error> {
-    decode(bytes).map_err(|_| Error::protocol())
+/// Reads the outcome in a response; any other response is an error.
+pub(crate) fn outcome(response: Response) -> Result<Outcome, RequestError> {
+    let Response::Outcome(bytes) = response else { return ProtocolSnafu.fail() };
+    decode(&bytes).ok().context(ProtocolSnafu)
 }

@@ -56,10 +56,9 @@ impl Conflicts {
         let key = conflict.key.as_bytes().len();
         let bytes =
             conflict.record.as_ref().map_or(0, |record| key + record.value.as_bytes().len());
-        if bytes <= self.space {
-            self.space -= bytes
-        } else {
-            conflict.record = None
+        match bytes <= self.space {
+            true => self.space -= bytes,
+            false => conflict.record = None,
         }
         self.found.push(conflict);
     }
@@ -74,10 +73,10 @@ impl fmt::Display for ConflictError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "key {}: expected {}", self.key, self.expected)?;
         match self.actual.version {
-            Version::ABSENT => write!(f, ", found no key"),
+            Version::ABSENT => write!(f, ", is absent"),
             version => write!(
                 f,
-                ", found version {} at mod revision {}",
+                ", is version {} of mod revision {}",
                 version.get(),
                 self.actual.mod_revision.get()
             ),

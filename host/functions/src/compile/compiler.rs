@@ -91,7 +91,7 @@ impl Compiler {
 
     /// Returns a runnable component, or `None` if it cannot run. All replicas reach the same
     /// result.
-    pub(super) fn prepare(
+    pub(super) fn make_ready(
         &self,
         hash: &ComponentHash,
         bytes: &[u8],

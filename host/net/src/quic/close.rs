@@ -29,16 +29,16 @@ pub enum CloseCode {
 #[derive(Debug, Snafu)]
 pub(super) enum ConnectionEnd {
     /// Nothing was accepted for `WRITE_STALL_MAX`.
-    #[snafu(display("peer stopped reading"))]
+    #[snafu(display("peer takes no bytes"))]
     Stalled,
     /// The peer finished its stream and left the connection open.
-    #[snafu(display("peer closed the stream"))]
+    #[snafu(display("peer ended its stream"))]
     Stream,
     /// Connecting and being admitted took longer than `DIAL_TIMEOUT`.
-    #[snafu(display("connection attempt timed out"))]
+    #[snafu(display("no connection in time"))]
     Timeout,
     /// The first frame was not a welcome.
-    #[snafu(display("peer did not complete the handshake"))]
+    #[snafu(display("peer did not welcome us"))]
     Unwelcome,
 }
 

@@ -13,27 +13,25 @@
 //! times out or joins later compiles when it applies the entry. Out of scope: compilation itself
 //! (`aspen-functions`).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::{Caller, ComponentHash, NodeId};
+use aspen_core::protocol::{Consistency, ErrorReply};
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, View};
-use aspen_functions::CompileError;
-use aspen_protocol::{Consistency, ErrorReply};
 use bytes::Bytes;
 use futures::future::join_all;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_POLL, PARTS_WAIT};
+use crate::context::NodeContext;
+use crate::functions::check::check;
+use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_AGAIN, PARTS_WAIT};
 use crate::peer::{CompileReply, ComponentSource, PeerReplica};
 use crate::replica::{Replica, failed};
-use crate::replication::LocalNode;
 
 /// Compiles a component locally, then on the shard's other replicas.
 pub async fn compile_everywhere(
-    node: &LocalNode,
+    node: &NodeContext,
     replica: &Replica,
     bytes: Bytes,
     source: ComponentSource,
@@ -48,15 +46,15 @@ pub async fn compile_everywhere(
         (member, compile_on(&peer, component, &source, wait).await)
     };
     let others = replica.members().into_iter().filter(|(member, _)| *member != node.id());
-    for (member, response) in join_all(others.map(ask)).await {
-        match response {
+    for (member, answer) in join_all(others.map(ask)).await {
+        match answer {
             Some(CompileReply::Ready) => {}
             Some(CompileReply::Unfit { reason }) => {
                 return Err(ErrorReply::BadComponent { reason: format!("on {member}: {reason}") });
             }
             Some(CompileReply::Lacks | CompileReply::Busy { .. }) | None => {
                 let shard = replica.id;
-                tracing::info!(%member, %component, %shard, ?response, "precompilation skipped");
+                tracing::info!(%member, %component, %shard, ?answer, "not compiled ahead");
             }
         }
     }
@@ -72,7 +70,7 @@ async fn compile_on(
 ) -> Option<CompileReply> {
     match peer.compile(component, ComponentSource::Compiled, wait).await {
         Some(CompileReply::Lacks) => peer.compile(component, source.clone(), wait).await,
-        response => response,
+        answer => answer,
     }
 }
 
@@ -81,7 +79,7 @@ async fn compile_on(
 /// bypass validation. An existing component has already been validated, possibly by an earlier
 /// attempt at this request.
 pub async fn check_staged(
-    node: &LocalNode,
+    node: &NodeContext,
     replica: &Replica,
     caller: Caller,
     component: ComponentHash,
@@ -104,7 +102,7 @@ pub async fn check_staged(
 
 /// Compiles a component locally at the leader's request.
 pub async fn compile(
-    node: &LocalNode,
+    node: &NodeContext,
     replica: &Replica,
     component: ComponentHash,
     source: ComponentSource,
@@ -139,7 +137,7 @@ async fn parts(replica: &Replica, caller: Caller, component: ComponentHash) -> O
         if Instant::now() >= until {
             return None;
         }
-        sleep(PARTS_POLL).await;
+        sleep(PARTS_AGAIN).await;
     }
 }
 
@@ -156,37 +154,4 @@ async fn staged(
         Some(staged) => replica.reader.read(|view, _| staged.assemble(view)),
         None => Ok(None),
     }
-}
-
-/// Validates and compiles a component locally. Compilation is canceled if the client disconnects or
-/// the node stops.
-///
-/// Guarantees that compilation is canceled when nothing is waiting for it. The compiler process
-/// caches the code in the data directory, so each node compiles only once.
-pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
-    let functions = node.functions().clone();
-    let waiting = Arc::new(());
-    let is_awaited = Arc::downgrade(&waiting);
-    let check = move || {
-        let bad = |reason: String| ErrorReply::BadComponent { reason };
-        let manifest = aspen_functions::check(&bytes).map_err(|error| bad(error.to_string()))?;
-        let is_canceled = || is_awaited.strong_count() == 0;
-        let compiled = functions.compile(&manifest.component, &bytes, &is_canceled);
-        compiled.map_err(|error| match error {
-            CompileError::Busy | CompileError::Start { .. } => {
-                ErrorReply::Unavailable { reason: error.to_string() }
-            }
-            _ => bad(error.to_string()),
-        })
-    };
-    let checked = run_blocking(check).await;
-    drop(waiting);
-    let failed = |_| ErrorReply::BadComponent { reason: "the compiler crashed".into() };
-    checked.map_err(failed)?
-}
-
-/// Runs `work` off the async threads, or inline in the single-threaded simulator.
-#[cfg_attr(madsim, expect(deprecated, reason = "madsim warns that it does not block"))]
-pub fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    tokio::task::spawn_blocking(work)
 }

@@ -3,7 +3,7 @@
 //! Guarantees that views are limited in number and lifetime, and that a gate reopens soon after
 //! [`GATE_MAX`] even if the requesting node fails. Views are read-only and not replicated; they are
 //! dropped when the node stops or the state is closed. Out of scope: opening a view
-//! (`reads/views.rs`).
+//! (`views/open.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -78,12 +78,10 @@ impl OpenViews {
 
     /// Reserves a slot for a view before doing the work of pinning it.
     pub fn reserve(&self, viewer: Viewer) -> Option<PoolSlot> {
-        if is_injected(Bug::UnsharedViews) {
-            self.slots.take(Owner::ADMIN)
-        } else if viewer.backs_up {
-            self.slots.take_reserved(viewer.owner)
-        } else {
-            self.slots.take(viewer.owner)
+        match viewer.backs_up {
+            _ if is_injected(Bug::UnsharedViews) => self.slots.take(Owner::ADMIN),
+            true => self.slots.take_reserved(viewer.owner),
+            false => self.slots.take(viewer.owner),
         }
     }
 
@@ -181,6 +179,6 @@ impl OpenViews {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("lock poisoned")
+        self.inner.lock().expect("no panic under the lock")
     }
 }

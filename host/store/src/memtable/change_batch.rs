@@ -49,10 +49,7 @@ impl ChangeBatch {
     pub fn sets(&self) -> &[ChangeSet] {
         self.decoded.get_or_init(|| {
             let mut bytes = postcard::Deserializer::from_bytes(&self.encoded);
-            let next = |_| {
-                serde::Deserialize::deserialize(&mut bytes)
-                    .expect("the batch was encoded by `push`")
-            };
+            let next = |_| serde::Deserialize::deserialize(&mut bytes).expect("`push` wrote it");
             (0..self.count).map(next).collect()
         })
     }

@@ -10,6 +10,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::files::note_backlog;
 use crate::limits::SMALL_STATE_BYTES;
 
 /// Tracks when a shard's next snapshot is due.
@@ -19,11 +20,16 @@ pub struct SnapshotDue {
     /// counted.
     log_bytes: AtomicU64,
     wanted: AtomicBool,
+    is_copying: AtomicBool,
 }
 
 impl SnapshotDue {
-    /// Adds the size of newly applied entries.
+    /// Adds the size of newly applied entries. During a snapshot copy they count as backlog,
+    /// because they grow the log.
     pub fn applied(&self, bytes: u64) {
+        if self.is_copying.load(Ordering::Relaxed) {
+            note_backlog(bytes as usize);
+        }
         self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -44,6 +50,11 @@ impl SnapshotDue {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
+    /// Records whether a snapshot copy is in progress.
+    pub fn set_copying(&self, is_copying: bool) {
+        self.is_copying.store(is_copying, Ordering::Relaxed);
+    }
+
     /// Records completion of the snapshot that covers `begun` log bytes. A caller that requested a
     /// snapshot in the meantime must retry if this one is too old.
     pub fn made(&self, begun: u64) {
@@ -60,7 +71,7 @@ mod tests {
     #[test]
     fn snapshot_of_a_large_state_waits_for_as_much_log() {
         let (due, large) = (SnapshotDue::default(), 100 << 20);
-        assert!(due.take(SMALL_STATE_BYTES), "a small state is always due");
+        assert!(due.take(SMALL_STATE_BYTES), "a small one is always made");
         assert!(!due.take(large));
         due.applied(large - 1);
         assert!(!due.take(large));
@@ -69,10 +80,10 @@ mod tests {
         let begun = due.begun();
         due.applied(7);
         due.made(begun);
-        assert_eq!(due.begun(), 7, "later entries are not covered");
+        assert_eq!(due.begun(), 7, "what came meanwhile is not in it");
         assert!(!due.take(large));
         due.want();
-        assert!(due.take(large), "a forced snapshot is due");
+        assert!(due.take(large), "one that is wanted is made");
         assert!(!due.take(large), "once");
     }
 }
